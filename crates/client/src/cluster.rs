@@ -104,43 +104,25 @@ impl Cluster {
         &self,
         change: v1::ChangeMembersRequest,
     ) -> Result<Vec<v1::MemberInfo>, Error> {
-        let options = CallOptions::new(
-            "/quorate.v1.Members/Change",
-            Target::Leader,
-            Effect::None,
-            self.handle.call_timeout(),
-        );
-        let response: Response<v1::ChangeMembersResponse> =
-            self.handle.core().caller.call(options, &change).await?;
-        Ok(response.into_inner().members)
+        let call = self.handle.read("/quorate.v1.Members/Change", change);
+        let response: v1::ChangeMembersResponse = call.await?;
+        Ok(response.members)
     }
 
     /// Lets a replica join while authentication is on; it does nothing otherwise. Needs the root role. To
     /// withdraw it, remove its node id with [`Self::change_members`].
     pub async fn add_pending_member(&self, member: v1::AddPendingMemberRequest) -> Result<(), Error> {
-        let options = CallOptions::new(
-            "/quorate.v1.PendingMembers/Add",
-            Target::Leader,
-            Effect::None,
-            self.handle.call_timeout(),
-        );
-        let _: Response<v1::AddPendingMemberResponse> =
-            self.handle.core().caller.call(options, &member).await?;
+        let call = self.handle.read("/quorate.v1.PendingMembers/Add", member);
+        let _: v1::AddPendingMemberResponse = call.await?;
         Ok(())
     }
 
     /// Returns the members that were added and have not joined yet. Needs the root role.
     pub async fn pending_members(&self) -> Result<Vec<v1::PendingMember>, Error> {
-        let options = CallOptions::new(
-            "/quorate.v1.PendingMembers/List",
-            Target::Leader,
-            Effect::None,
-            self.handle.call_timeout(),
-        );
         let request = v1::ListPendingMembersRequest {};
-        let response: Response<v1::ListPendingMembersResponse> =
-            self.handle.core().caller.call(options, &request).await?;
-        Ok(response.into_inner().members)
+        let call = self.handle.read("/quorate.v1.PendingMembers/List", request);
+        let response: v1::ListPendingMembersResponse = call.await?;
+        Ok(response.members)
     }
 
     /// Waits for a leader newer than `before`, or for any leader if `accept_any` is set.

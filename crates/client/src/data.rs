@@ -6,7 +6,7 @@ use quorate_api::v1;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::methods::methods;
-use crate::pages::rows;
+use crate::pages::all_pages;
 
 /// The `Data` service: segments and channels. It identifies collections by id. Reads are linearizable, and
 /// each write is applied at most once.
@@ -28,15 +28,7 @@ impl Data {
         &self,
         request: v1::ListSegmentsRequest,
     ) -> impl Stream<Item = Result<v1::Segment, Error>> + Send + use<> {
-        let data = self.clone();
-        rows(move |page| {
-            let (data, mut request) = (data.clone(), request.clone());
-            async move {
-                request.page = Some(page);
-                let response = data.list_segments(request).await?;
-                Ok((response.segments, response.next_token))
-            }
-        })
+        all_pages!(self.list_segments(request).segments)
     }
 
     /// Streams all channels of a collection, or of all collections if `collection_id` is 0. Each page is
@@ -45,17 +37,10 @@ impl Data {
         &self,
         collection_id: u64,
     ) -> impl Stream<Item = Result<v1::Channel, Error>> + Send + use<> {
-        let data = self.clone();
-        rows(move |page| {
-            let data = data.clone();
-            let request = v1::ListChannelsRequest {
-                collection_id,
-                page: Some(page),
-            };
-            async move {
-                let response = data.list_channels(request).await?;
-                Ok((response.channels, response.next_token))
-            }
-        })
+        let request = v1::ListChannelsRequest {
+            collection_id,
+            page: None,
+        };
+        all_pages!(self.list_channels(request).channels)
     }
 }

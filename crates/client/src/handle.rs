@@ -87,7 +87,7 @@ impl Handle {
         self.core().request_ids.write(self.call_timeout, write).await
     }
 
-    /// A linearizable read, from the leader.
+    /// Sends a linearizable read or an idempotent change to the leader.
     pub(crate) async fn read<Q, A>(&self, path: &'static str, message: Q) -> Result<A, Error>
     where
         Q: prost::Message,

@@ -6,7 +6,7 @@ use quorate_api::v1;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::methods::methods;
-use crate::pages::rows;
+use crate::pages::all_pages;
 
 /// The `Index` and `SegmentIndexes` services. An empty database name means "default".
 #[derive(Debug, Clone)]
@@ -28,20 +28,12 @@ impl Indexes {
         database: &str,
         collection: &str,
     ) -> impl Stream<Item = Result<v1::IndexInfo, Error>> + Send + use<> {
-        let indexes = self.clone();
         let request = v1::ListIndexesRequest {
             database: database.to_owned(),
             collection: collection.to_owned(),
             page: None,
         };
-        rows(move |page| {
-            let (indexes, mut request) = (indexes.clone(), request.clone());
-            async move {
-                request.page = Some(page);
-                let response = indexes.list_indexes(request).await?;
-                Ok((response.indexes, response.next_token))
-            }
-        })
+        all_pages!(self.list_indexes(request).indexes)
     }
 
     /// Streams an index's build state for every flushed segment of a collection. Each page is linearizable;
@@ -52,7 +44,6 @@ impl Indexes {
         collection: &str,
         name: &str,
     ) -> impl Stream<Item = Result<v1::SegmentIndexState, Error>> + Send + use<> {
-        let indexes = self.clone();
         let request = v1::GetSegmentIndexStateRequest {
             database: database.to_owned(),
             collection: collection.to_owned(),
@@ -60,13 +51,6 @@ impl Indexes {
             segment_ids: Vec::new(),
             page: None,
         };
-        rows(move |page| {
-            let (indexes, mut request) = (indexes.clone(), request.clone());
-            async move {
-                request.page = Some(page);
-                let response = indexes.get_segment_index_state(request).await?;
-                Ok((response.states, response.next_token))
-            }
-        })
+        all_pages!(self.get_segment_index_state(request).states)
     }
 }

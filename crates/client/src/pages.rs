@@ -12,6 +12,24 @@ use crate::error::Error;
 /// The page size to request: the most that a replica returns.
 const PAGE_ROWS: u32 = quorate_types::limits::PAGE_ROWS_MAX;
 
+/// Streams a whole listing: `all_pages!(service.method(request).field)` calls `method` once for each page,
+/// and yields the rows in the responses' `field`.
+macro_rules! all_pages {
+    ($service:ident.$method:ident($request:expr).$rows:ident) => {{
+        let (service, request) = ($service.clone(), $request);
+        $crate::pages::rows(move |page| {
+            let (service, mut request) = (service.clone(), request.clone());
+            async move {
+                request.page = Some(page);
+                let response = service.$method(request).await?;
+                Ok((response.$rows, response.next_token))
+            }
+        })
+    }};
+}
+
+pub(crate) use all_pages;
+
 /// Streams the rows of all pages. `fetch` returns one page and the token of the next.
 pub(crate) fn rows<T, F, Fut>(fetch: F) -> impl Stream<Item = Result<T, Error>> + Send
 where

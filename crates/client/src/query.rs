@@ -6,7 +6,7 @@ use quorate_api::v1;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::methods::methods;
-use crate::pages::rows;
+use crate::pages::all_pages;
 
 /// The `Query` service: loaded collections, their replicas, and resource groups. An empty database name means
 /// "default", and an empty resource group name means the default group.
@@ -21,42 +21,31 @@ impl Query {
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }
     }
-}
 
-/// Defines methods that stream all pages of a listing. Each line gives the request, the row type, the
-/// paginated method and the response field that holds the rows.
-macro_rules! listings {
-    ($($(#[$doc:meta])* $name:ident($request:ident) -> $row:ident, $method:ident, $rows:ident;)*) => {
-        impl Query {
-            $(
-                $(#[$doc])*
-                pub fn $name(
-                    &self,
-                    request: v1::$request,
-                ) -> impl Stream<Item = Result<v1::$row, Error>> + Send + use<> {
-                    let query = self.clone();
-                    rows(move |page| {
-                        let (query, mut request) = (query.clone(), request.clone());
-                        async move {
-                            request.page = Some(page);
-                            let response = query.$method(request).await?;
-                            Ok((response.$rows, response.next_token))
-                        }
-                    })
-                }
-            )*
-        }
-    };
-}
-
-listings! {
     /// Streams the loaded collections of a database. Each page is linearizable; the listing as a whole is
     /// not.
-    show_load_collections_all(ShowLoadCollectionsRequest) -> LoadedCollection, show_load_collections, collections;
+    pub fn show_load_collections_all(
+        &self,
+        request: v1::ShowLoadCollectionsRequest,
+    ) -> impl Stream<Item = Result<v1::LoadedCollection, Error>> + Send + use<> {
+        all_pages!(self.show_load_collections(request).collections)
+    }
+
     /// Streams the loaded partitions of a collection. Each page is linearizable; the listing as a whole is
     /// not.
-    show_load_partitions_all(ShowLoadPartitionsRequest) -> LoadedPartition, show_load_partitions, partitions;
+    pub fn show_load_partitions_all(
+        &self,
+        request: v1::ShowLoadPartitionsRequest,
+    ) -> impl Stream<Item = Result<v1::LoadedPartition, Error>> + Send + use<> {
+        all_pages!(self.show_load_partitions(request).partitions)
+    }
+
     /// Streams the segments of a collection replica. Each page is linearizable; the listing as a whole is
     /// not.
-    list_loaded_segments_all(ListLoadedSegmentsRequest) -> LoadedSegment, list_loaded_segments, segments;
+    pub fn list_loaded_segments_all(
+        &self,
+        request: v1::ListLoadedSegmentsRequest,
+    ) -> impl Stream<Item = Result<v1::LoadedSegment, Error>> + Send + use<> {
+        all_pages!(self.list_loaded_segments(request).segments)
+    }
 }

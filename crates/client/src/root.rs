@@ -6,7 +6,7 @@ use quorate_api::v1;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::methods::methods;
-use crate::pages::rows;
+use crate::pages::all_pages;
 
 /// The `Root` service: databases, collections, partitions and aliases. An empty database name means
 /// "default". Reads are linearizable, and each write is applied at most once.
@@ -24,16 +24,8 @@ impl Root {
 
     /// Streams all databases. Each page is linearizable; the listing as a whole is not.
     pub fn list_databases_all(&self) -> impl Stream<Item = Result<v1::Database, Error>> + Send + use<> {
-        let root = self.clone();
-        rows(move |page| {
-            let root = root.clone();
-            async move {
-                let response = root
-                    .list_databases(v1::ListDatabasesRequest { page: Some(page) })
-                    .await?;
-                Ok((response.databases, response.next_token))
-            }
-        })
+        let request = v1::ListDatabasesRequest::default();
+        all_pages!(self.list_databases(request).databases)
     }
 
     /// Streams all collections of a database. Each page is linearizable; the listing as a whole is not.
@@ -41,17 +33,11 @@ impl Root {
         &self,
         database: &str,
     ) -> impl Stream<Item = Result<v1::Collection, Error>> + Send + use<> {
-        let (root, database) = (self.clone(), database.to_owned());
-        rows(move |page| {
-            let (root, database) = (root.clone(), database.clone());
-            async move {
-                let page = Some(page);
-                let response = root
-                    .list_collections(v1::ListCollectionsRequest { database, page })
-                    .await?;
-                Ok((response.collections, response.next_token))
-            }
-        })
+        let request = v1::ListCollectionsRequest {
+            database: database.to_owned(),
+            page: None,
+        };
+        all_pages!(self.list_collections(request).collections)
     }
 
     /// Streams all partitions of a collection. Each page is linearizable; the listing as a whole is not.
@@ -60,20 +46,12 @@ impl Root {
         database: &str,
         collection: &str,
     ) -> impl Stream<Item = Result<v1::Partition, Error>> + Send + use<> {
-        let root = self.clone();
         let request = v1::ListPartitionsRequest {
             database: database.to_owned(),
             collection: collection.to_owned(),
             page: None,
         };
-        rows(move |page| {
-            let (root, mut request) = (root.clone(), request.clone());
-            async move {
-                request.page = Some(page);
-                let response = root.list_partitions(request).await?;
-                Ok((response.partitions, response.next_token))
-            }
-        })
+        all_pages!(self.list_partitions(request).partitions)
     }
 
     /// Streams all aliases of a collection, or of a database if `collection` is empty. Each page is
@@ -83,19 +61,11 @@ impl Root {
         database: &str,
         collection: &str,
     ) -> impl Stream<Item = Result<v1::Alias, Error>> + Send + use<> {
-        let root = self.clone();
         let request = v1::ListAliasesRequest {
             database: database.to_owned(),
             collection: collection.to_owned(),
             page: None,
         };
-        rows(move |page| {
-            let (root, mut request) = (root.clone(), request.clone());
-            async move {
-                request.page = Some(page);
-                let response = root.list_aliases(request).await?;
-                Ok((response.aliases, response.next_token))
-            }
-        })
+        all_pages!(self.list_aliases(request).aliases)
     }
 }

@@ -7,7 +7,7 @@ use quorate_api::v1;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::methods::methods;
-use crate::pages::rows;
+use crate::pages::all_pages;
 
 /// The `Workers` service: inspects and controls assignments. Reads are linearizable. Changes are idempotent,
 /// so the client retries them until the deadline.
@@ -25,15 +25,8 @@ impl Workers {
 
     /// Streams all workers that accept assignments. Each page is linearizable; the listing as a whole is not.
     pub fn list_all(&self) -> impl Stream<Item = Result<v1::WorkerInfo, Error>> + Send + use<> {
-        let workers = self.clone();
-        rows(move |page| {
-            let workers = workers.clone();
-            async move {
-                let page = Some(page);
-                let response = workers.list_workers(v1::ListWorkersRequest { page }).await?;
-                Ok((response.workers, response.next_token))
-            }
-        })
+        let request = v1::ListWorkersRequest::default();
+        all_pages!(self.list_workers(request).workers)
     }
 
     /// Streams all assignments of a worker. Each page is linearizable; the listing as a whole is not.
@@ -41,16 +34,10 @@ impl Workers {
         &self,
         worker: &v1::WhichWorker,
     ) -> impl Stream<Item = Result<v1::WorkAssignment, Error>> + Send + use<> {
-        let (workers, worker) = (self.clone(), worker.clone());
-        rows(move |page| {
-            let (workers, worker) = (workers.clone(), worker.clone());
-            async move {
-                let (worker, page) = (Some(worker), Some(page));
-                let response = workers
-                    .describe_worker(v1::DescribeWorkerRequest { worker, page })
-                    .await?;
-                Ok((response.assignments, response.next_token))
-            }
-        })
+        let request = v1::DescribeWorkerRequest {
+            worker: Some(worker.clone()),
+            page: None,
+        };
+        all_pages!(self.describe_worker(request).assignments)
     }
 }

@@ -49,7 +49,7 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
         outputs.push(match action {
             Action::Take(assignment) => format!("take {}", assignment.generation),
             Action::Interrupt(_) => "interrupt".to_owned(),
-            Action::Release(_) => "leave".to_owned(),
+            Action::Release(_) => "release".to_owned(),
         });
     }
     while let Some(request) = tracker.next_request() {
@@ -86,7 +86,7 @@ fn a_worker_follows_the_latest_update() {
                 (Update(1, false), "take 1"),
                 (taken(1), "report held 1"),
                 (Acknowledged, ""),
-                (Update(1, true), "leave"),
+                (Update(1, true), "release"),
                 (Finished(ActionResult::Released), "report released"),
                 (Acknowledged, ""),
             ],
@@ -116,20 +116,20 @@ fn a_worker_follows_the_latest_update() {
             vec![
                 (Update(0, false), "take 0"),
                 (Update(0, true), "interrupt"),
-                (Finished(ActionResult::Interrupted), "leave"),
+                (Finished(ActionResult::Interrupted), "release"),
                 (Finished(ActionResult::Released), "report released"),
             ],
             1,
         ),
         (
-            "wanted again after all",
+            "assigned again while it is being released",
             vec![
                 (Update(0, false), "take 0"),
                 (Update(0, true), "interrupt"),
                 (Update(0, false), ""),
                 (Finished(ActionResult::Interrupted), "take 0"),
                 (Update(0, true), "interrupt"),
-                (Finished(ActionResult::Interrupted), "leave"),
+                (Finished(ActionResult::Interrupted), "release"),
                 (Update(0, false), ""),
                 (Finished(ActionResult::Released), "take 0"),
             ],
@@ -156,7 +156,7 @@ fn a_worker_follows_the_latest_update() {
             vec![
                 (Update(0, false), "take 0"),
                 (taken(0), "report held 0"),
-                (Gone, "leave"),
+                (Gone, "release"),
                 (Finished(ActionResult::Released), ""),
             ],
             0,
@@ -166,7 +166,7 @@ fn a_worker_follows_the_latest_update() {
             vec![
                 (Update(0, false), "take 0"),
                 (Empty, "interrupt"),
-                (Finished(ActionResult::Interrupted), "leave"),
+                (Finished(ActionResult::Interrupted), "release"),
                 (Finished(ActionResult::Released), ""),
             ],
             0,

@@ -78,13 +78,13 @@ impl Failure {
                     message: shortened(status.message()),
                 })
             }
-            Kind::Refused(refused) => match refused.reason() {
+            Kind::Refused(rejected) => match rejected.reason() {
                 v1::Reason::ClientUnknown => Self::ClientUnknown,
                 v1::Reason::RequestForgotten => Self::RequestForgotten,
                 reason => Self::Final(Error::Refused {
                     reason,
                     message: shortened(status.message()),
-                    milvus_code: refused.milvus_code,
+                    milvus_code: rejected.milvus_code,
                 }),
             },
         }
@@ -127,7 +127,7 @@ mod tests {
         })
     }
 
-    fn refused(reason: v1::Reason) -> Status {
+    fn rejected(reason: v1::Reason) -> Status {
         let kind = Kind::Refused(v1::Refused {
             reason: reason.into(),
             milvus_code: 100,
@@ -190,20 +190,20 @@ mod tests {
                 false,
             ),
             (
-                "refused",
-                refused(v1::Reason::CollectionNotFound),
+                "rejected",
+                rejected(v1::Reason::CollectionNotFound),
                 "Final(Refused { reason: CollectionNotFound, message: \"no such thing\", milvus_code: 100",
                 false,
             ),
             (
                 "client unknown",
-                refused(v1::Reason::ClientUnknown),
+                rejected(v1::Reason::ClientUnknown),
                 "ClientUnknown",
                 false,
             ),
             (
                 "forgotten",
-                refused(v1::Reason::RequestForgotten),
+                rejected(v1::Reason::RequestForgotten),
                 "RequestForgotten",
                 false,
             ),

@@ -118,7 +118,7 @@ fn collections_are_found_by_their_current_names_and_aliases() {
     let steps: Vec<(&str, Vec<v1::Event>, &[(&str, u64)])> = vec![
         ("nothing", vec![], &[("books", 0)]),
         (
-            "there",
+            "created",
             vec![new(default.clone()), new(books.clone())],
             &[("books", 7), ("b", 7), ("c", 0)],
         ),
@@ -180,7 +180,11 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             vec![new(leads(1, two, false)), new(leads(2, (32, 1), false))],
             "31:q1 | 31:q1",
         ),
-        ("it is now", vec![new(session(2, "q2"))], "31:q1 | 31:q1 32:q2"),
+        (
+            "its session arrives",
+            vec![new(session(2, "q2"))],
+            "31:q1 | 31:q1 32:q2",
+        ),
         (
             "a successor leads too",
             vec![
@@ -221,7 +225,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
         lookup.apply(events);
         assert_eq!(leaders(&lookup), want, "{name}");
     }
-    assert!(!lookup.get(7).expect("it is there").is_searchable());
+    assert!(!lookup.get(7).expect("the collection is cached").is_searchable());
 }
 
 /// All the resources of one loaded and indexed collection.
@@ -253,7 +257,7 @@ fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
         for kind in events.clone() {
             lookup.apply(vec![new(kind)]);
         }
-        let books = lookup.find("", "b").expect("it is there");
+        let books = lookup.find("", "b").expect("the collection is cached");
         assert_eq!(leaders(&lookup), "31:q1 | 31:q1", "{rotation}");
         assert!(books.is_searchable() && books.is_loaded(71) && books.indexes.contains_key("vec"));
         assert_eq!(books.partitions.get("p"), Some(&71));

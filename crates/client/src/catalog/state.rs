@@ -105,7 +105,13 @@ mod tests {
                 Some(8),
                 &[1, 2, 3],
             ),
-            ("it goes on", vec![collection(4)], Some(9), Some(9), &[2, 4]),
+            (
+                "the state is complete again",
+                vec![collection(4)],
+                Some(9),
+                Some(9),
+                &[2, 4],
+            ),
         ];
         let mut state = CacheState::default();
         for (name, items, up_to, revision, want) in steps {

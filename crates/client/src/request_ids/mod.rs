@@ -269,10 +269,10 @@ mod tests {
 
     #[test]
     fn fewer_ids_are_unsettled_than_the_cluster_caches_results() {
-        for (answers_max, want) in [(0, 1), (1, 1), (2, 1), (8, 7), (1024, 1023), (u32::MAX, 1023)] {
-            let registered = Arc::new(Registered::new(ClientId(1), answers_max));
+        for (results_max, want) in [(0, 1), (1, 1), (2, 1), (8, 7), (1024, 1023), (u32::MAX, 1023)] {
+            let registered = Arc::new(Registered::new(ClientId(1), results_max));
             let open: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
-            assert_eq!(open.len(), want, "{answers_max}");
+            assert_eq!(open.len(), want, "{results_max}");
         }
     }
 

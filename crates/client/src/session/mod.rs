@@ -23,7 +23,7 @@ use crate::assignments::SharedAssignments;
 use crate::call::{Router, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
-use crate::pages::rows;
+use crate::pages::all_pages;
 use attach::{Attached, Attempt, attach};
 use keepalive::{Close, KeepaliveTask, millis};
 use state::{SessionTracker, resume_delay};
@@ -274,16 +274,8 @@ impl Sessions {
         &self,
         kind: Option<v1::WorkerKind>,
     ) -> impl Stream<Item = Result<v1::Session, Error>> + Send + use<> {
-        let sessions = self.clone();
-        rows(move |page| {
-            let sessions = sessions.clone();
-            async move {
-                let mut request = v1::ListSessionsRequest::default();
-                request.set_kind(kind.unwrap_or(v1::WorkerKind::Unspecified));
-                request.page = Some(page);
-                let response = sessions.list(request).await?;
-                Ok((response.sessions, response.next_token))
-            }
-        })
+        let mut request = v1::ListSessionsRequest::default();
+        request.set_kind(kind.unwrap_or(v1::WorkerKind::Unspecified));
+        all_pages!(self.list(request).sessions)
     }
 }

@@ -45,12 +45,18 @@ enum Event {
     Hint(u64, u64),
 }
 
+/// A replica's own report that it leads in `term`.
+fn leading(node: u64, term: u64) -> Event {
+    following(node, node, term)
+}
+
+/// A replica's report that `leader` leads in `term`.
+fn following(node: u64, leader: u64, term: u64) -> Event {
+    Event::Report(report_of(node, term, Some((leader, term))))
+}
+
 fn tracker_after(steps: &[Event]) -> LeaderTracker {
-    let mut tracker = LeaderTracker::new([
-        advertised_address(1),
-        advertised_address(2),
-        advertised_address(3),
-    ]);
+    let mut tracker = LeaderTracker::new([1, 2, 3].map(advertised_address));
     for step in steps {
         match step.clone() {
             Event::Report(report) => drop(tracker.on_report(&advertised_address(report.node.0), report)),
@@ -69,136 +75,89 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
     let cases: Vec<Case> = vec![
         ("no reports", vec![], None, 0),
         ("no leader", vec![Report(report_of(1, 5, None))], None, 0),
-        (
-            "one report is enough",
-            vec![Report(report_of(2, 5, Some((1, 5))))],
-            Some((1, 5)),
-            1,
-        ),
+        ("one report is enough", vec![following(2, 1, 5)], Some((1, 5)), 1),
         (
             "a repeated report does not raise the version",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Report(report_of(2, 5, Some((1, 5)))),
-            ],
+            vec![leading(1, 5), following(2, 1, 5)],
             Some((1, 5)),
             1,
         ),
         (
             "the higher term wins when it is reported first",
-            vec![
-                Report(report_of(2, 6, Some((2, 6)))),
-                Report(report_of(1, 5, Some((1, 5)))),
-            ],
+            vec![leading(2, 6), leading(1, 5)],
             Some((2, 6)),
             1,
         ),
         (
             "the higher term wins when it is reported last",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Report(report_of(2, 6, Some((2, 6)))),
-            ],
+            vec![leading(1, 5), leading(2, 6)],
             Some((2, 6)),
             2,
         ),
         (
             "within a term the larger id came later",
-            vec![
-                Report(report_of(3, 5, Some((3, 5)))),
-                Report(report_of(1, 5, Some((1, 5)))),
-            ],
+            vec![leading(3, 5), leading(1, 5)],
             Some((3, 5)),
             1,
         ),
         (
             "a replica that has lost sight of the leader changes nothing",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Report(report_of(3, 9, None)),
-            ],
+            vec![leading(1, 5), Report(report_of(3, 9, None))],
             Some((1, 5)),
             1,
         ),
         (
             "a broken connection puts the leader in doubt",
-            vec![Report(report_of(1, 5, Some((1, 5)))), Lost(1)],
+            vec![leading(1, 5), Lost(1)],
             None,
             1,
         ),
         (
             "reports of other replicas do not end the doubt",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Lost(1),
-                Report(report_of(2, 5, Some((1, 5)))),
-                Hint(1, 5),
-            ],
+            vec![leading(1, 5), Lost(1), following(2, 1, 5), Hint(1, 5)],
             None,
             1,
         ),
         (
             "an older leader does not end the doubt",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Lost(1),
-                Report(report_of(2, 5, Some((2, 4)))),
-            ],
+            vec![leading(1, 5), Lost(1), Report(report_of(2, 5, Some((2, 4))))],
             None,
             1,
         ),
         (
             "the leader's own report ends the doubt",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Lost(1),
-                Report(report_of(1, 5, Some((1, 5)))),
-            ],
+            vec![leading(1, 5), Lost(1), leading(1, 5)],
             Some((1, 5)),
             2,
         ),
         (
             "a higher term ends the doubt",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Lost(1),
-                Report(report_of(3, 6, Some((3, 6)))),
-            ],
+            vec![leading(1, 5), Lost(1), leading(3, 6)],
             Some((3, 6)),
             2,
         ),
         (
             "the loss of another replica causes no doubt",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Report(report_of(2, 5, Some((1, 5)))),
-                Lost(2),
-            ],
+            vec![leading(1, 5), following(2, 1, 5), Lost(2)],
             Some((1, 5)),
             1,
         ),
         (
             "the leader denies it",
-            vec![
-                Report(report_of(1, 5, Some((1, 5)))),
-                Report(report_of(1, 6, None)),
-            ],
+            vec![leading(1, 5), Report(report_of(1, 6, None))],
             None,
             1,
         ),
         (
             "the leader's report from an earlier term is no denial",
-            vec![
-                Report(report_of(2, 6, Some((1, 6)))),
-                Report(report_of(1, 5, None)),
-            ],
+            vec![following(2, 1, 6), Report(report_of(1, 5, None))],
             Some((1, 6)),
             1,
         ),
         ("a redirect is accepted", vec![Hint(2, 6)], Some((2, 6)), 1),
         (
             "an older redirect is not",
-            vec![Report(report_of(1, 5, Some((1, 5)))), Hint(2, 4)],
+            vec![leading(1, 5), Hint(2, 4)],
             Some((1, 5)),
             1,
         ),
@@ -218,26 +177,18 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
 fn redialling_is_urgent_when_the_leader_has_no_connection() {
     use Event::{Hint, Lost, Report};
     let cases: Vec<(&str, Vec<Event>, u64)> = vec![
-        (
-            "a leader that responds",
-            vec![Report(report_of(1, 5, Some((1, 5))))],
-            0,
-        ),
+        ("a leader that responds", vec![leading(1, 5)], 0),
         (
             "a leader reported by another replica",
-            vec![Report(report_of(2, 5, Some((1, 5))))],
+            vec![following(2, 1, 5)],
             1,
         ),
         (
             "and lost before it responded",
-            vec![Report(report_of(2, 5, Some((1, 5)))), Lost(1)],
+            vec![following(2, 1, 5), Lost(1)],
             1,
         ),
-        (
-            "a leader lost",
-            vec![Report(report_of(1, 5, Some((1, 5)))), Lost(1), Lost(1)],
-            1,
-        ),
+        ("a leader lost", vec![leading(1, 5), Lost(1), Lost(1)], 1),
         ("a follower lost", vec![Report(report_of(2, 5, None)), Lost(2)], 0),
         (
             "a new leader that already responds",
@@ -252,16 +203,12 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
 
 #[test]
 fn only_the_first_cluster_that_responds_is_accepted() {
-    let mut tracker = tracker_after(&[Event::Report(report_of(1, 5, Some((1, 5))))]);
+    let mut tracker = tracker_after(&[leading(1, 5)]);
     let mut foreign = report_of(2, 9, Some((2, 9)));
     foreign.cluster = Some(ClusterId(2));
-    assert!(!tracker.on_report(&advertised_address(2), foreign));
+    assert!(!tracker.on_report("n2:1", foreign));
     assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(1)));
-    assert_eq!(
-        tracker.responder_at(&advertised_address(2)),
-        None,
-        "it gets no requests"
-    );
+    assert_eq!(tracker.responder_at("n2:1"), None, "it gets no requests");
     assert!(
         tracker
             .describe()
@@ -272,7 +219,7 @@ fn only_the_first_cluster_that_responds_is_accepted() {
 
     let mut forming = report_of(3, 0, None);
     forming.cluster = None;
-    assert!(!tracker.on_report(&advertised_address(3), forming));
+    assert!(!tracker.on_report("n3:1", forming));
     assert!(tracker.describe().contains("n3:1: has not joined a cluster yet"));
 }
 
@@ -284,30 +231,21 @@ fn members_come_from_the_leader_and_the_latest_term() {
     };
     let mut tracker = tracker_after(&[]);
     let known = |tracker: &LeaderTracker| tracker.members().first().map(|m| m.client_address.clone());
-    tracker.on_report(
-        &advertised_address(2),
-        with(report_of(2, 5, Some((1, 5))), "follower:1"),
-    );
+    tracker.on_report("n2:1", with(report_of(2, 5, Some((1, 5))), "follower:1"));
     assert_eq!(known(&tracker).as_deref(), Some("follower:1"));
-    tracker.on_report(
-        &advertised_address(1),
-        with(report_of(1, 5, Some((1, 5))), "leader:1"),
-    );
+    tracker.on_report("n1:1", with(report_of(1, 5, Some((1, 5))), "leader:1"));
     assert_eq!(known(&tracker).as_deref(), Some("leader:1"));
-    tracker.on_report(
-        &advertised_address(2),
-        with(report_of(2, 5, Some((1, 5))), "late:1"),
-    );
+    tracker.on_report("n2:1", with(report_of(2, 5, Some((1, 5))), "late:1"));
     assert_eq!(
         known(&tracker).as_deref(),
         Some("leader:1"),
         "a follower may lag behind"
     );
-    tracker.on_report(&advertised_address(2), with(report_of(2, 6, None), "later:1"));
+    tracker.on_report("n2:1", with(report_of(2, 6, None), "later:1"));
     assert_eq!(known(&tracker).as_deref(), Some("later:1"));
     let mut empty = report_of(2, 7, None);
     empty.members.clear();
-    tracker.on_report(&advertised_address(2), empty);
+    tracker.on_report("n2:1", empty);
     assert_eq!(
         known(&tracker).as_deref(),
         Some("later:1"),

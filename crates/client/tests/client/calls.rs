@@ -8,19 +8,10 @@ use quorate_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use crate::cluster::{Cluster, database, leader_lost};
-use crate::model::{address, not_leader, overloaded, refused};
+use crate::assertions::{AT_ONCE, assert_unavailable, assert_within};
+use crate::cluster::{Cluster, database, has_collection, leader_lost, spawn_allocate};
+use crate::model::{address, not_leader, overloaded, rejected};
 use crate::replica::Rule;
-
-/// Shorter than any pause of the client, so a call that is this fast has waited for no timer.
-const AT_ONCE: Duration = Duration::from_millis(25);
-
-fn has(name: &str) -> v1::HasCollectionRequest {
-    v1::HasCollectionRequest {
-        name: name.to_owned(),
-        ..Default::default()
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
@@ -33,29 +24,26 @@ async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
     // There is no leader, but the read succeeds and reports its age.
     let stale = client
         .stale_root()
-        .has_collection(has("books"))
+        .has_collection(has_collection("books"))
         .await
         .expect("a response");
     assert!(stale.answer.exists);
     assert_eq!(stale.leader_contact, Some(Duration::from_millis(3)));
 
     let second = client.stale_root().at(NodeId(2));
-    second.has_collection(has("books")).await.expect("a response");
-    let impatient = client
+    second
+        .has_collection(has_collection("books"))
+        .await
+        .expect("a response");
+    let short_deadline = client
         .with_deadline(Duration::from_millis(200))
         .stale_root()
         .at(NodeId(1));
-    let error = impatient.has_collection(has("books")).await.expect_err("dead");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = short_deadline
+        .has_collection(has_collection("books"))
+        .await
+        .expect_err("dead");
+    assert_unavailable(&error, Outcome::NotExecuted);
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,29 +69,17 @@ async fn overload_is_waited_out() {
         Duration::from_secs(10),
         "bounded by the deadline"
     );
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_unavailable(&error, Outcome::NotExecuted);
     assert!(error.to_string().contains("busy"), "{error}");
 
     // The client does not wait out the delay once there is another leader.
     cluster[1].script([Rule::Fail(overloaded(5_000))]);
-    let call = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(1).await }
-    });
+    let call = spawn_allocate(&client, 1);
     sleep(Duration::from_millis(100)).await;
     cluster.elect(2, 2);
     let started = Instant::now();
     call.await.expect("no panic").expect("allocated");
-    assert!(started.elapsed() < AT_ONCE, "{:?}", started.elapsed());
+    assert_within(started, AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,20 +91,20 @@ async fn rejections_are_returned_at_once_with_their_reason() {
         .root()
         .create_database(database("taken"))
         .await
-        .expect_err("refused");
+        .expect_err("rejected");
     assert_eq!(error.reason(), Some(v1::Reason::DatabaseExists));
     assert!(matches!(error, Error::Refused { milvus_code: 7, .. }), "{error}");
 
-    cluster[1].script([Rule::Fail(refused(v1::Reason::CollectionNotFound))]);
+    cluster[1].script([Rule::Fail(rejected(v1::Reason::CollectionNotFound))]);
     let error = client
         .root()
-        .has_collection(has("books"))
+        .has_collection(has_collection("books"))
         .await
-        .expect_err("refused");
+        .expect_err("rejected");
     assert_eq!(error.reason(), Some(v1::Reason::CollectionNotFound));
     assert_eq!(
         error.to_string(),
-        "refused by the script (REASON_COLLECTION_NOT_FOUND)"
+        "rejected by the script (REASON_COLLECTION_NOT_FOUND)"
     );
 }
 
@@ -143,7 +119,7 @@ async fn a_leader_that_does_not_know_the_call_is_a_protocol_error_at_once() {
         .list_databases(v1::ListDatabasesRequest::default())
         .await;
     assert!(matches!(error, Err(Error::Protocol { .. })), "{error:?}");
-    assert!(started.elapsed() < AT_ONCE);
+    assert_within(started, AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,7 +154,7 @@ async fn transient_failures_of_any_code_do_not_reach_the_caller() {
         cluster[1].script([Rule::Fail(failure)]);
         client
             .root()
-            .has_collection(has("books"))
+            .has_collection(has_collection("books"))
             .await
             .unwrap_or_else(|error| panic!("{description}: {error}"));
     }
@@ -195,16 +171,7 @@ async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tr
     let error = client.ids().allocate(1).await.expect_err("no way to the leader");
     assert_eq!(started.elapsed(), Duration::from_secs(10));
     let text = error.to_string();
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{text}"
-    );
+    assert_unavailable(&error, Outcome::NotExecuted);
     for part in [
         "AllocID got no response within 10s",
         "q2:2379 was tried",
@@ -250,8 +217,12 @@ async fn status_goes_to_the_named_replica() {
         assert_eq!(status.name, format!("q{node}"));
     }
     cluster.kill(2);
-    let impatient = client.with_deadline(Duration::from_millis(300));
-    let error = impatient.cluster().status(NodeId(2)).await.expect_err("dead");
+    let short_deadline = client.with_deadline(Duration::from_millis(300));
+    let error = short_deadline
+        .cluster()
+        .status(NodeId(2))
+        .await
+        .expect_err("dead");
     assert!(error.to_string().contains("q2:2379: Unavailable"), "{error}");
 }
 
@@ -313,18 +284,11 @@ async fn a_transfer_whose_response_is_lost_is_retried_at_the_same_leader() {
 #[tokio::test(start_paused = true)]
 async fn calls_wait_until_the_cluster_starts() {
     let cluster = Cluster::three().await;
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     let client = cluster.client();
-    let call = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(1).await }
-    });
+    let call = spawn_allocate(&client, 1);
     sleep(Duration::from_secs(3)).await;
-    for node in 1..=3 {
-        cluster.restart(node).await;
-    }
+    cluster.restart_all().await;
     let result = timeout(Duration::from_secs(3), call)
         .await
         .expect("within the back-off");

@@ -1,16 +1,17 @@
 //! A cluster of scripted replicas on an in-memory network.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use quorate_client::{Client, v1};
+use quorate_client::{Client, Error, v1};
+use tokio::task::JoinHandle;
 
 use crate::model::{Model, address};
-use crate::network::Memory;
+use crate::network::MemoryNetwork;
 use crate::replica::Replica;
 
 pub(crate) struct Cluster {
-    pub(crate) network: Memory,
+    pub(crate) network: MemoryNetwork,
     model: Arc<Mutex<Model>>,
     replicas: Vec<Replica>,
 }
@@ -20,7 +21,7 @@ impl Cluster {
     pub(crate) async fn leaderless(nodes: u64) -> Self {
         let model = Arc::new(Mutex::new(Model::default()));
         model.lock().unwrap().answers_max = 1024;
-        let network = Memory::default();
+        let network = MemoryNetwork::default();
         let replicas: Vec<Replica> = (1..=nodes)
             .map(|node| Replica::new(node, nodes, Arc::clone(&model)))
             .collect();
@@ -57,6 +58,16 @@ impl Cluster {
 
     pub(crate) async fn restart(&self, node: u64) {
         self[node].serve(&self.network, &address(node)).await;
+    }
+
+    pub(crate) fn kill_all(&self) {
+        (1..=3).for_each(|node| self.kill(node));
+    }
+
+    pub(crate) async fn restart_all(&self) {
+        for node in 1..=3 {
+            self.restart(node).await;
+        }
     }
 
     /// Starts a replica that no member list includes.
@@ -99,7 +110,23 @@ pub(crate) async fn leader_lost(client: &Client) {
         .leader()
         .wait_for(Option::is_none)
         .await
-        .expect("the client lives");
+        .expect("the client is open");
+}
+
+pub(crate) fn spawn_allocate(client: &Client, count: u64) -> JoinHandle<Result<Range<u64>, Error>> {
+    let ids = client.ids();
+    tokio::spawn(async move { ids.allocate(count).await })
+}
+
+pub(crate) fn has_collection(name: &str) -> v1::HasCollectionRequest {
+    v1::HasCollectionRequest {
+        name: name.to_owned(),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn ids(count: u64) -> v1::AllocIdRequest {
+    v1::AllocIdRequest { request: None, count }
 }
 
 /// A write that the model supports.

@@ -3,23 +3,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_client::{Error, Outcome, v1};
+use quorate_client::Outcome;
 use quorate_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, leader_lost};
+use crate::assertions::{AT_ONCE, assert_unavailable, assert_within};
+use crate::cluster::{Cluster, has_collection, ids, leader_lost, spawn_allocate};
 use crate::model::{address, hint, not_leader};
 use crate::replica::Rule;
-
-/// Shorter than any pause of the client, so a call that is this fast has waited for no timer.
-const AT_ONCE: Duration = Duration::from_millis(25);
-
-fn has(name: &str) -> v1::HasCollectionRequest {
-    v1::HasCollectionRequest {
-        name: name.to_owned(),
-        ..Default::default()
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn any_one_seed_leads_to_the_leader_and_all_members() {
@@ -49,7 +40,7 @@ async fn a_new_leader_is_pushed_and_requests_go_there_without_a_redirect() {
         .expect("pushed");
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert!(started.elapsed() < AT_ONCE);
+    assert_within(started, AT_ONCE);
     assert_eq!(
         cluster.model().arrived.len(),
         2,
@@ -67,7 +58,7 @@ async fn a_redirect_is_followed_at_once() {
     cluster[3].set_leader(2, Some(3));
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert!(started.elapsed() < AT_ONCE);
+    assert_within(started, AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +71,7 @@ async fn a_redirect_to_an_unknown_replica_is_followed() {
     cluster[1].script([Rule::Fail(not_leader(Some(hint(4, 2))))]);
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert!(started.elapsed() < AT_ONCE);
+    assert_within(started, AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,7 +94,7 @@ async fn a_leader_that_was_dead_for_long_is_dialled_at_once() {
         cluster.elect(3, term);
         let started = Instant::now();
         client.ids().allocate(1).await.expect("allocated");
-        assert!(started.elapsed() < AT_ONCE, "{:?}", started.elapsed());
+        assert_within(started, AT_ONCE);
         cluster.restart(1).await;
         cluster.elect(1, term + 1);
     }
@@ -117,7 +108,10 @@ async fn a_leader_that_breaks_every_connection_is_not_dialled_in_a_loop() {
     let until = Instant::now() + Duration::from_secs(20);
     while Instant::now() < until {
         let mut leader = client.leader();
-        leader.wait_for(Option::is_some).await.expect("the client lives");
+        leader
+            .wait_for(Option::is_some)
+            .await
+            .expect("the client is open");
         cluster.network.cut(&address(1));
         leader_lost(&client).await;
     }
@@ -135,7 +129,7 @@ async fn a_replica_whose_topology_falls_silent_is_not_trusted() {
         client.leader().borrow().is_some(),
         "the replica repeats its report"
     );
-    cluster[1].quiet(true);
+    cluster[1].stop_repeating_reports(true);
     let quiet = Instant::now();
     leader_lost(&client).await;
     let after = quiet.elapsed();
@@ -160,15 +154,8 @@ async fn requests_in_flight_survive_the_leaders_death_and_are_executed_once() {
             Rule::Hang
         }
     }));
-    let calls: Vec<_> = (0..20)
-        .map(|_| {
-            let ids = client.ids();
-            tokio::spawn(async move { ids.allocate(1).await })
-        })
-        .collect();
-    while cluster[1].rules_left() > 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
+    let calls: Vec<_> = (0..20).map(|_| spawn_allocate(&client, 1)).collect();
+    cluster[1].script_consumed().await;
     cluster.kill(1);
     cluster[2].set_leader(1, None);
     cluster[3].set_leader(1, None);
@@ -179,14 +166,10 @@ async fn requests_in_flight_survive_the_leaders_death_and_are_executed_once() {
     for result in join_all(calls).await {
         ids_seen.push(result.expect("no panic").expect("allocated").start);
     }
-    assert!(
-        started.elapsed() < Duration::from_millis(10) + AT_ONCE,
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_millis(10) + AT_ONCE);
     ids_seen.sort_unstable();
     ids_seen.dedup();
-    assert_eq!(ids_seen.len(), 20, "no id is given twice");
+    assert_eq!(ids_seen.len(), 20, "no id is allocated twice");
     assert_eq!(cluster.model().executed.len(), 21, "no write is executed twice");
 }
 
@@ -233,18 +216,14 @@ async fn a_request_during_an_election_is_held_by_a_replica_and_then_served() {
     let client = cluster.client();
     let call = tokio::spawn({
         let client = client.clone();
-        async move { client.root().has_collection(has("books")).await }
+        async move { client.root().has_collection(has_collection("books")).await }
     });
     sleep(Duration::from_millis(400)).await;
     assert!(!call.is_finished());
     let started = Instant::now();
     cluster.elect(3, 7);
     assert!(!call.await.expect("no panic").expect("a response").exists);
-    assert!(
-        started.elapsed() < Duration::from_millis(50),
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_millis(50));
 }
 
 #[tokio::test(start_paused = true)]
@@ -253,20 +232,13 @@ async fn a_leader_that_hangs_is_left_when_another_is_elected() {
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     cluster[1].script([Rule::ExecuteThenHang]);
-    let call = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(5).await }
-    });
+    let call = spawn_allocate(&client, 5);
     sleep(Duration::from_millis(500)).await;
     cluster.elect(2, 2);
     let started = Instant::now();
     let ids = call.await.expect("no panic").expect("allocated");
     assert_eq!(ids, 2..7, "the cached result");
-    assert!(
-        started.elapsed() < Duration::from_millis(50),
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_millis(50));
     assert_eq!(cluster.model().executed.len(), 2);
 }
 
@@ -281,15 +253,8 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
     }
     // The dead leader's connection stays open, as if it were the last of thousands to close.
     cluster[1].script([Rule::Hang, Rule::Hang]);
-    let call = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(1).await }
-    });
-    let ids = v1::AllocIdRequest {
-        count: 1,
-        ..Default::default()
-    };
-    let write = writes.send(ids).await.expect("sent");
+    let call = spawn_allocate(&client, 1);
+    let write = writes.send(ids(1)).await.expect("sent");
     sleep(Duration::from_millis(8)).await;
     assert_eq!(cluster[1].rules_left(), 0, "both wait for the old leader");
     let started = Instant::now();
@@ -297,11 +262,7 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
     cluster[3].set_leader(2, Some(2));
     call.await.expect("no panic").expect("allocated");
     write.await.expect("allocated");
-    assert!(
-        started.elapsed() < Duration::from_millis(20),
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_millis(20));
 }
 
 #[tokio::test(start_paused = true)]
@@ -315,10 +276,7 @@ async fn the_probe_moves_to_another_replica_when_the_probed_one_becomes_the_lead
     for term in 2..30 {
         let (dead, next) = (1 + (term - 2) % 3, 1 + (term - 1) % 3);
         cluster[dead].script([Rule::Hang]);
-        let call = tokio::spawn({
-            let ids = client.ids();
-            async move { ids.allocate(1).await }
-        });
+        let call = spawn_allocate(&client, 1);
         sleep(Duration::from_millis(8)).await;
         assert_eq!(cluster[dead].rules_left(), 0, "it waits for the old leader");
         let started = Instant::now();
@@ -340,10 +298,7 @@ async fn a_silent_leader_is_noticed_and_left() {
     client.ids().allocate(1).await.expect("allocated");
     // The host is gone: no connection breaks, and no request gets a response.
     cluster.network.freeze(&address(1), true);
-    let call = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(1).await }
-    });
+    let call = spawn_allocate(&client, 1);
     sleep(Duration::from_secs(1)).await;
     cluster[2].set_leader(2, Some(2));
     cluster[3].set_leader(2, Some(2));
@@ -363,11 +318,7 @@ async fn a_broken_connection_to_a_living_leader_costs_no_pause() {
         cluster.network.cut(&address(1));
         let started = Instant::now();
         client.ids().allocate(1).await.expect("allocated");
-        assert!(
-            started.elapsed() < Duration::from_millis(40),
-            "{:?}",
-            started.elapsed()
-        );
+        assert_within(started, Duration::from_millis(40));
         sleep(Duration::from_secs(2)).await;
     }
 }
@@ -380,16 +331,7 @@ async fn replicas_that_point_at_each_other_are_not_asked_in_a_loop() {
     // The leader keeps redirecting to itself.
     cluster[1].script((0..1000).map(|_| Rule::Fail(not_leader(Some(hint(1, 1))))));
     let error = client.ids().allocate(1).await.expect_err("no replica accepts it");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_unavailable(&error, Outcome::NotExecuted);
     let attempts = 1000 - cluster[1].rules_left();
     assert!(attempts < 60, "{attempts} times in ten seconds");
 }

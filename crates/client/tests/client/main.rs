@@ -3,18 +3,19 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod assertions;
+mod at_most_once;
 mod calls;
-mod catalog;
+mod catalog_cache;
+mod catalog_services;
 mod chaos;
 #[path = "../../../../tests/simulation/clock.rs"]
 mod clock;
 mod cluster;
 mod former_names;
 mod leader;
-mod memory;
 mod model;
 mod network;
-mod once;
 mod replica;
 mod seeds;
 mod session;

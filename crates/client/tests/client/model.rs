@@ -45,7 +45,7 @@ struct ClientRecord {
 pub(crate) enum WriteResult {
     Ids(v1::AllocIdResponse),
     Database(v1::CreateDatabaseResponse),
-    Refused(Reason),
+    Rejected(Reason),
 }
 
 pub(crate) enum WriteOp {
@@ -67,12 +67,12 @@ impl Model {
         let id = id.expect("every write has a request id");
         self.arrived.push(id.clone());
         let Some(client_record) = self.clients.get_mut(&id.client_id) else {
-            return Err(refused(Reason::ClientUnknown));
+            return Err(rejected(Reason::ClientUnknown));
         };
         client_record.floor = client_record.floor.max(id.floor);
         client_record.results = client_record.results.split_off(&client_record.floor);
         if id.sequence < client_record.floor {
-            return Err(refused(Reason::RequestForgotten));
+            return Err(rejected(Reason::RequestForgotten));
         }
         if let Some(result) = client_record.results.get(&id.sequence) {
             return Ok(result.clone());
@@ -85,7 +85,7 @@ impl Model {
                     count: *count,
                 })
             }
-            WriteOp::Database(name) if name == "taken" => WriteResult::Refused(Reason::DatabaseExists),
+            WriteOp::Database(name) if name == "taken" => WriteResult::Rejected(Reason::DatabaseExists),
             WriteOp::Database(name) => {
                 *self.created.entry(name.clone()).or_default() += 1;
                 WriteResult::Database(v1::CreateDatabaseResponse {
@@ -100,11 +100,11 @@ impl Model {
     }
 }
 
-pub(crate) fn refused(reason: Reason) -> Status {
+pub(crate) fn rejected(reason: Reason) -> Status {
     let reason = reason.into();
     status_with_detail(
         Code::Aborted,
-        "refused by the script",
+        "rejected by the script",
         Kind::Refused(v1::Refused {
             reason,
             milvus_code: 7,

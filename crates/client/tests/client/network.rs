@@ -15,7 +15,7 @@ const BUFFER: usize = 64 * 1024;
 
 /// An address exists once something has listened on it. Clones share the network.
 #[derive(Clone, Default)]
-pub(crate) struct Memory(Arc<Mutex<BTreeMap<String, Endpoint>>>);
+pub(crate) struct MemoryNetwork(Arc<Mutex<BTreeMap<String, Endpoint>>>);
 
 struct Endpoint {
     /// `None` while nothing listens: dials are refused.
@@ -25,7 +25,7 @@ struct Endpoint {
     dials: usize,
 }
 
-impl Memory {
+impl MemoryNetwork {
     /// Cuts all connections to `address` and refuses new ones, as the kernel does for a killed process.
     pub(crate) fn kill(&self, address: &str) {
         let mut endpoints = self.0.lock().unwrap();
@@ -66,7 +66,7 @@ impl Memory {
     }
 }
 
-impl Network for Memory {
+impl Network for MemoryNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         let message = format!("{address} has no address: this network knows names only");
         Box::pin(async { Err(io::Error::other(message)) })

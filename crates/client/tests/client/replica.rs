@@ -17,7 +17,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::model::{Model, WriteOp, WriteResult, address, hint, not_leader, refused};
+use crate::model::{Model, WriteOp, WriteResult, address, hint, not_leader, rejected};
 
 /// How a replica mishandles one request.
 #[derive(Debug, Clone)]
@@ -118,7 +118,14 @@ impl Replica {
         self.rules.lock().unwrap().len()
     }
 
-    pub(crate) fn mute(&self, mute: bool) {
+    /// Waits until requests have used up all queued rules.
+    pub(crate) async fn script_consumed(&self) {
+        while self.rules_left() > 0 {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    pub(crate) fn ignore_keepalives(&self, mute: bool) {
         self.mute.send_replace(mute);
     }
 
@@ -133,7 +140,7 @@ impl Replica {
     }
 
     /// Sets whether the replica reports the topology only when it changes.
-    pub(crate) fn quiet(&self, quiet: bool) {
+    pub(crate) fn stop_repeating_reports(&self, quiet: bool) {
         self.quiet.send_replace(quiet);
     }
 
@@ -186,7 +193,7 @@ impl Replica {
     pub(crate) async fn write(&self, id: Option<v1::RequestId>, op: WriteOp) -> Result<WriteResult, Status> {
         let result = self.run(|model| model.execute(id, &op)).await?.into_inner();
         match result {
-            WriteResult::Refused(reason) => Err(refused(reason)),
+            WriteResult::Rejected(reason) => Err(rejected(reason)),
             result => Ok(result),
         }
     }
@@ -314,27 +321,20 @@ impl v1::sessions_server::Sessions for Replica {
         sleep(delay).await;
         let opened = self
             .run(|model| {
-                if open.session_id == 0 {
+                let (mut session_id, mut epoch) = (open.session_id, open.epoch);
+                let resumed = session_id != 0;
+                if !resumed {
                     model.sessions_opened += 1;
-                    let (session_id, epoch) = (model.sessions_opened, model.sessions_opened + 100);
+                    (session_id, epoch) = (model.sessions_opened, model.sessions_opened + 100);
                     model.sessions.insert(session_id, epoch);
-                    return Ok(v1::SessionOpened {
-                        session_id,
-                        epoch,
-                        ttl_ms: open.ttl_ms,
-                        resumed: false,
-                        resume_within_ms: 0,
-                    });
+                } else if model.sessions.get(&session_id) != Some(&epoch) {
+                    return Err(rejected(Reason::SessionFenced));
                 }
-                if model.sessions.get(&open.session_id) != Some(&open.epoch) {
-                    return Err(refused(Reason::SessionFenced));
-                }
-                let (session_id, epoch) = (open.session_id, open.epoch);
                 Ok(v1::SessionOpened {
                     session_id,
                     epoch,
                     ttl_ms: open.ttl_ms,
-                    resumed: true,
+                    resumed,
                     resume_within_ms: 0,
                 })
             })
@@ -473,7 +473,7 @@ impl v1::writes_server::Writes for Replica {
                 let answer = match result {
                     Ok(WriteResult::Ids(ids)) => Answer::AllocId(ids),
                     Ok(WriteResult::Database(database)) => Answer::CreateDatabase(database),
-                    Ok(WriteResult::Refused(_)) => Answer::Error(vec![]),
+                    Ok(WriteResult::Rejected(_)) => Answer::Error(vec![]),
                     Err(status) => Answer::Error(encode_status(&status)),
                 };
                 Ok(v1::WriteResponse {

@@ -29,7 +29,7 @@ async fn invalid_seeds_are_rejected_at_once() {
         ("too many", many),
     ];
     for (name, seeds) in cases {
-        let error = Client::connect(seeds.iter().map(String::as_str)).expect_err("wrong");
+        let error = Client::connect(seeds.iter().map(String::as_str)).expect_err("invalid seeds");
         assert!(
             matches!(&error, Error::Invalid { field, .. } if field == "seeds"),
             "{name}: {error}"
@@ -92,12 +92,9 @@ async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again()
 #[tokio::test(start_paused = true)]
 async fn replicas_of_another_cluster_are_not_asked() {
     let cluster = Cluster::three().await;
-    let other = Cluster::leaderless(1).await;
-    other[1].set_leader(99, Some(1));
     let listener = cluster.network.listen("other:1").await.expect("listening");
-    let foreign = Foreign;
     let server = tonic::transport::Server::builder()
-        .add_service(v1::cluster_server::ClusterServer::new(foreign))
+        .add_service(v1::cluster_server::ClusterServer::new(Foreign))
         .serve_with_incoming(quorate_host::incoming(listener));
     tokio::spawn(server);
     let client = client_with(&cluster, &["q1:2379"]);
@@ -112,7 +109,7 @@ async fn replicas_of_another_cluster_are_not_asked() {
         .cluster()
         .status(NodeId(77))
         .await
-        .expect_err("none");
+        .expect_err("there is no such replica");
     assert!(
         error
             .to_string()

@@ -5,8 +5,9 @@ use std::time::Duration;
 use quorate_client::{Client, Error, Session, SessionState, v1};
 use tokio::time::{Instant, sleep};
 
+use crate::assertions::assert_within;
 use crate::cluster::Cluster;
-use crate::model::{address, refused};
+use crate::model::{address, rejected};
 use crate::replica::Rule;
 
 const TTL: Duration = Duration::from_secs(9);
@@ -25,13 +26,8 @@ async fn open(client: &Client) -> Session {
 
 async fn until(session: &Session, wanted: impl Fn(&SessionState) -> bool) -> SessionState {
     let mut states = session.state();
-    let state = states
-        .wait_for(wanted)
-        .await
-        .expect("the keepalive task is running")
-        .to_owned();
-    drop(states);
-    state
+    let state = states.wait_for(wanted).await;
+    *state.expect("the keepalive task is running")
 }
 
 fn in_jeopardy(state: &SessionState) -> bool {
@@ -73,11 +69,7 @@ async fn a_change_of_leader_loses_no_session() {
     cluster.elect(2, 2);
     let elected = Instant::now();
     until(&session, |state| *state == SessionState::Ready).await;
-    assert!(
-        elected.elapsed() < Duration::from_millis(200),
-        "{:?}",
-        elected.elapsed()
-    );
+    assert_within(elected, Duration::from_millis(200));
     assert_eq!((session.id(), session.epoch()), (id, epoch));
     assert_eq!(cluster.model().sessions.len(), 1, "no second session was opened");
 }
@@ -99,9 +91,7 @@ async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = open(&client).await;
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     sleep(TTL * 5).await;
     assert!(
         in_jeopardy(&session.state().borrow()),
@@ -111,9 +101,7 @@ async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
         session.confirmed_until() < Instant::now(),
         "the confirmed time has passed"
     );
-    for node in 1..=3 {
-        cluster.restart(node).await;
-    }
+    cluster.restart_all().await;
     until(&session, |state| *state == SessionState::Ready).await;
 }
 
@@ -123,11 +111,15 @@ async fn a_session_that_the_cluster_has_ended_is_fenced() {
     let client = cluster.client();
     for reason in [v1::Reason::SessionFenced, v1::Reason::SessionNotFound] {
         let session = open(&client).await;
-        cluster[1].script([Rule::Fail(refused(reason))]);
+        cluster[1].script([Rule::Fail(rejected(reason))]);
         cluster.network.cut(&address(1));
         until(&session, |state| *state == SessionState::Fenced).await;
         sleep(TTL).await;
-        assert_eq!(*session.state().borrow(), SessionState::Fenced, "for good");
+        assert_eq!(
+            *session.state().borrow(),
+            SessionState::Fenced,
+            "the state is final"
+        );
         session.close().await.expect("there is nothing to close");
     }
 }
@@ -138,7 +130,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
     let client = cluster.client();
     let session = open(&client).await;
     let opened = Instant::now();
-    cluster[1].mute(true);
+    cluster[1].ignore_keepalives(true);
     let SessionState::Jeopardy { since } = until(&session, in_jeopardy).await else {
         unreachable!()
     };
@@ -152,7 +144,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
         0,
         "the leader would consider the worker dead"
     );
-    cluster[1].mute(false);
+    cluster[1].ignore_keepalives(false);
     until(&session, |state| *state == SessionState::Ready).await;
     sleep(Duration::from_millis(10)).await;
     let model = cluster.model();
@@ -170,9 +162,9 @@ async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() 
     cluster[1].delay(Duration::from_secs(9));
     let session = open(&client).await;
     assert_eq!(cluster.model().sessions_opened, 1);
-    cluster[1].mute(true);
+    cluster[1].ignore_keepalives(true);
     until(&session, in_jeopardy).await;
-    cluster[1].mute(false);
+    cluster[1].ignore_keepalives(false);
     let started = Instant::now();
     until(&session, |state| *state == SessionState::Ready).await;
     assert!(
@@ -227,9 +219,7 @@ async fn closing_without_a_leader_fails_at_the_deadline() {
         .await
         .expect("opened");
     let states = session.state();
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     let error = session.close().await.expect_err("no leader confirms the close");
     assert!(error.to_string().contains("will expire automatically"), "{error}");
     sleep(Duration::from_secs(1)).await;
@@ -256,13 +246,11 @@ async fn a_session_that_cannot_be_opened_returns_the_cause() {
             "{error}"
         );
     }
-    cluster[1].script([Rule::Fail(refused(v1::Reason::SessionLimit))]);
+    cluster[1].script([Rule::Fail(rejected(v1::Reason::SessionLimit))]);
     let error = client.session(worker(), TTL).open().await.expect_err("too many");
     assert_eq!(error.reason(), Some(v1::Reason::SessionLimit));
 
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     let started = Instant::now();
     let error = client
         .session(worker(), TTL)

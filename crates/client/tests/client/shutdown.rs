@@ -5,7 +5,8 @@ use std::time::Duration;
 use quorate_client::{Error, OnCompaction, Outcome, SessionState, v1};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::Cluster;
+use crate::assertions::assert_unavailable;
+use crate::cluster::{Cluster, ids, spawn_allocate};
 use crate::model::overloaded;
 use crate::replica::Rule;
 
@@ -27,15 +28,7 @@ async fn dropping_the_last_handle_ends_everything() {
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let writes = client.writes();
-    drop(
-        writes
-            .send(v1::AllocIdRequest {
-                request: None,
-                count: 1,
-            })
-            .await
-            .expect("sent"),
-    );
+    drop(writes.send(ids(1)).await.expect("sent"));
     let session = client
         .session(v1::Worker::default(), Duration::from_secs(3))
         .open()
@@ -44,7 +37,10 @@ async fn dropping_the_last_handle_ends_everything() {
     let watch = client.watch(v1::WatchRequest::default(), OnCompaction::End);
     drop((client, writes));
     sleep(Duration::from_secs(60)).await;
-    assert!(cluster.network.connections() > 0, "the session goes on");
+    assert!(
+        cluster.network.connections() > 0,
+        "the session keeps the client open"
+    );
     assert_eq!(*session.state().borrow(), SessionState::Ready);
     drop((session, watch));
     assert!(no_connections(&cluster).await);
@@ -61,21 +57,12 @@ async fn clients_come_and_go_on_many_threads() {
             let client = cluster.client_of(&[1 + n % 3]);
             let leader = client.ready().await.expect("a leader");
             assert_eq!(leader.term.0, 1);
-            let (writes, ids) = (client.writes(), client.ids());
+            let (writes, allocator) = (client.writes(), client.ids());
             let written = async {
-                let request = v1::AllocIdRequest {
-                    request: None,
-                    count: 1,
-                };
-                writes
-                    .send(request)
-                    .await
-                    .expect("sent")
-                    .await
-                    .expect("allocated")
-                    .first
+                let pending = writes.send(ids(1)).await.expect("sent");
+                pending.await.expect("allocated").first
             };
-            let (one, two) = tokio::join!(ids.allocate(1), written);
+            let (one, two) = tokio::join!(allocator.allocate(1), written);
             let one = one.expect("allocated").start;
             client.close().await;
             [one, two]
@@ -94,13 +81,8 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     client.ids().allocate(1).await.expect("allocated");
     let other = client.clone();
     cluster[1].script([Rule::ExecuteThenHang]);
-    let call = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(1).await }
-    });
-    while cluster[1].rules_left() > 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
+    let call = spawn_allocate(&client, 1);
+    cluster[1].script_consumed().await;
     let session = client
         .session(v1::Worker::default(), Duration::from_secs(3))
         .open()
@@ -109,11 +91,7 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     let writes = client.writes();
     // A write that is backing off for a long time must not delay the close.
     cluster[1].script([Rule::Fail(overloaded(u32::MAX))]);
-    let request = v1::AllocIdRequest {
-        request: None,
-        count: 1,
-    };
-    let _backing_off = writes.send(request).await.expect("sent");
+    let _backing_off = writes.send(ids(1)).await.expect("sent");
     sleep(Duration::from_millis(100)).await;
     let started = Instant::now();
     client.close().await;
@@ -124,25 +102,11 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     );
     assert_eq!(started.elapsed(), Duration::ZERO);
     let error = call.await.expect("no panic").expect_err("closed");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::Unknown,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_unavailable(&error, Outcome::Unknown);
     let error = other.ids().allocate(1).await.expect_err("closed");
     assert_eq!(error.to_string(), "the client was closed; nothing was executed");
     assert!(other.ready().await.is_err());
-    let sent = writes
-        .send(v1::AllocIdRequest {
-            request: None,
-            count: 1,
-        })
-        .await;
+    let sent = writes.send(ids(1)).await;
     assert!(matches!(sent, Err(Error::Unavailable { .. })));
     assert!(no_connections(&cluster).await);
 }

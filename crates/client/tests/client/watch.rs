@@ -33,8 +33,8 @@ async fn revisions(watch: &mut Watch, last: u64) -> Vec<u64> {
     while seen.last() != Some(&last) {
         let next = timeout(Duration::from_secs(60), watch.next())
             .await
-            .expect("goes on");
-        match next.expect("does not end").expect("no error") {
+            .expect("an item arrives");
+        match next.expect("the watch stays open").expect("no error") {
             WatchItem::Events { events, .. } => seen.extend(events.iter().map(|event| event.revision)),
             WatchItem::Reset => seen.push(0),
             WatchItem::Synced { .. } => {}
@@ -81,17 +81,13 @@ async fn a_watch_outlives_the_whole_cluster() {
     cluster.model().history = vec![change(1)];
     let mut watch = client.watch(from(1), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 1).await, [1]);
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     assert!(
         timeout(Duration::from_secs(100), watch.next()).await.is_err(),
         "it waits"
     );
     cluster.model().history.push(change(2));
-    for node in 1..=3 {
-        cluster.restart(node).await;
-    }
+    cluster.restart_all().await;
     assert_eq!(revisions(&mut watch, 2).await, [2]);
 }
 
@@ -125,7 +121,7 @@ async fn a_watch_leaves_a_replica_whose_topology_stream_falls_silent() {
     let server = (1..=3)
         .find(|node| cluster[*node].watches() > 0)
         .expect("a replica serves the watch");
-    cluster[server].quiet(true);
+    cluster[server].stop_repeating_reports(true);
     assert_eq!(revisions(&mut watch, 2).await, [2]);
 }
 

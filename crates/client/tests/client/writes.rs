@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_client::{Error, Outcome, Writes, v1};
+use quorate_client::{DeduplicatedWrite, Error, Outcome, Writes, v1};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use crate::cluster::{Cluster, database, leader_lost, sequences};
-use crate::model::{address, hint, not_leader, overloaded, refused};
+use crate::assertions::{assert_unavailable, assert_within};
+use crate::cluster::{Cluster, database, ids, leader_lost, sequences};
+use crate::model::{address, hint, not_leader, overloaded, rejected};
 use crate::replica::Rule;
 
-fn ids(count: u64) -> v1::AllocIdRequest {
-    v1::AllocIdRequest { request: None, count }
+/// Sends one write, and waits for its response.
+async fn write<W: DeduplicatedWrite>(writes: &Writes, write: W) -> Result<W::Answer, Error> {
+    writes.send(write).await.expect("sent").await
 }
 
 /// Sends `count` allocations of one id each; returns the ids in the order sent.
@@ -54,9 +56,7 @@ async fn writes_in_flight_are_sent_again_to_the_new_leader_and_executed_once() {
         let writes = writes.clone();
         async move { allocate(&writes, 100).await }
     });
-    while cluster[1].rules_left() > 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
+    cluster[1].script_consumed().await;
     cluster.kill(1);
     sleep(Duration::from_millis(20)).await;
     cluster.elect(3, 2);
@@ -77,9 +77,7 @@ async fn a_silent_old_leader_is_left_as_soon_as_a_new_one_is_known() {
     allocate(&writes, 1).await;
     cluster[1].script([Rule::ExecuteThenHang]);
     let response = writes.send(ids(1)).await.expect("sent");
-    while cluster[1].rules_left() > 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
+    cluster[1].script_consumed().await;
     cluster.elect(2, 2);
     let started = Instant::now();
     assert_eq!(
@@ -87,11 +85,7 @@ async fn a_silent_old_leader_is_left_as_soon_as_a_new_one_is_known() {
         2,
         "it is executed once"
     );
-    assert!(
-        started.elapsed() < Duration::from_millis(15),
-        "{:?}",
-        started.elapsed()
-    );
+    assert_within(started, Duration::from_millis(15));
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,20 +117,10 @@ async fn writes_in_a_stream_fail_and_are_retried_individually() {
         "the first was executed last, and the second got its cached result"
     );
 
-    let refused = writes
-        .send(database("taken"))
-        .await
-        .expect("sent")
-        .await
-        .expect_err("taken");
-    assert_eq!(refused.reason(), Some(v1::Reason::DatabaseExists));
+    let rejected = write(&writes, database("taken")).await.expect_err("taken");
+    assert_eq!(rejected.reason(), Some(v1::Reason::DatabaseExists));
     let unknown = v1::DropAliasRequest::default();
-    let error = writes
-        .send(unknown)
-        .await
-        .expect("sent")
-        .await
-        .expect_err("not in the model");
+    let error = write(&writes, unknown).await.expect_err("not in the model");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
 }
 
@@ -150,24 +134,10 @@ async fn an_evicted_client_retries_only_writes_that_were_not_executed() {
     assert_eq!(allocate(&writes, 5).await.len(), 5);
     assert_eq!(cluster.model().executed.len(), 6);
 
-    let unknown = Rule::Fail(refused(v1::Reason::ClientUnknown));
+    let unknown = Rule::Fail(rejected(v1::Reason::ClientUnknown));
     cluster[1].script([Rule::ExecuteThenFail(Status::unavailable("?")), unknown]);
-    let error = writes
-        .send(ids(1))
-        .await
-        .expect("sent")
-        .await
-        .expect_err("the outcome is unknown");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::Unknown,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = write(&writes, ids(1)).await.expect_err("the outcome is unknown");
+    assert_unavailable(&error, Outcome::Unknown);
     assert_eq!(cluster.model().executed.len(), 7);
 }
 
@@ -182,41 +152,16 @@ async fn deadlines_hold_for_writes_in_a_stream() {
     let behind = writes.send(ids(1)).await.expect("sent");
     for response in [stuck, behind] {
         let error = response.await.expect_err("stuck");
-        assert!(
-            matches!(
-                error,
-                Error::Unavailable {
-                    outcome: Outcome::Unknown,
-                    ..
-                }
-            ),
-            "{error}"
-        );
+        assert_unavailable(&error, Outcome::Unknown);
     }
     // The stream is stuck until its connection breaks. The writes that timed out are then not sent again.
     cluster.network.cut(&address(1));
     assert_eq!(allocate(&writes, 1).await, [3]);
 
-    for node in 1..=3 {
-        cluster.kill(node);
-    }
+    cluster.kill_all();
     leader_lost(&client).await;
-    let error = writes
-        .send(ids(1))
-        .await
-        .expect("sent")
-        .await
-        .expect_err("no cluster");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = write(&writes, ids(1)).await.expect_err("no cluster");
+    assert_unavailable(&error, Outcome::NotExecuted);
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,22 +171,8 @@ async fn a_write_that_was_only_redirected_was_not_executed() {
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script((0..50).map(|_| Rule::Fail(not_leader(None))));
-    let error = writes
-        .send(ids(1))
-        .await
-        .expect("sent")
-        .await
-        .expect_err("no replica accepts it");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = write(&writes, ids(1)).await.expect_err("no replica accepts it");
+    assert_unavailable(&error, Outcome::NotExecuted);
     assert_eq!(cluster.model().executed.len(), 1);
 }
 
@@ -284,35 +215,16 @@ async fn an_error_in_opening_the_stream_reaches_all_its_writes() {
     let client = cluster.client();
     let writes = client.writes();
     cluster[1].reject_next_stream(Status::unimplemented("another version"));
-    let error = writes
-        .send(ids(1))
-        .await
-        .expect("sent")
-        .await
-        .expect_err("not opened");
+    let error = write(&writes, ids(1)).await.expect_err("not opened");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
 
     // The stream is rejected because the client is unknown, so the client registers again and takes a new
     // request id.
-    cluster[1].reject_next_stream(refused(v1::Reason::ClientUnknown));
-    let impatient = client.with_deadline(Duration::from_secs(1)).writes();
+    cluster[1].reject_next_stream(rejected(v1::Reason::ClientUnknown));
+    let short_deadline = client.with_deadline(Duration::from_secs(1)).writes();
     cluster[1].script([Rule::ExecuteThenHang]);
-    let error = impatient
-        .send(ids(1))
-        .await
-        .expect("sent")
-        .await
-        .expect_err("hangs");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::Unknown,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = write(&short_deadline, ids(1)).await.expect_err("hangs");
+    assert_unavailable(&error, Outcome::Unknown);
     assert_eq!(
         sequences(cluster.model()),
         [1],
@@ -324,12 +236,8 @@ async fn an_error_in_opening_the_stream_reaches_all_its_writes() {
 async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].script((0..50).map(|_| Rule::Fail(refused(v1::Reason::ClientUnknown))));
-    let error = client
-        .writes()
-        .send(ids(1))
-        .await
-        .expect("sent")
+    cluster[1].script((0..50).map(|_| Rule::Fail(rejected(v1::Reason::ClientUnknown))));
+    let error = write(&client.writes(), ids(1))
         .await
         .expect_err("every registration is rejected");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");

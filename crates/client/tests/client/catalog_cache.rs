@@ -5,9 +5,10 @@ use std::time::Duration;
 use quorate_client::{Catalog, Error, Outcome, v1};
 use tokio::time::{sleep, timeout};
 
+use crate::assertions::assert_unavailable;
 use crate::cluster::Cluster;
 
-fn new(revision: u64, kind: v1::resource::Kind) -> v1::Event {
+fn created(revision: u64, kind: v1::resource::Kind) -> v1::Event {
     v1::Event {
         revision,
         after: Some(v1::Resource { kind: Some(kind) }),
@@ -29,8 +30,8 @@ fn collection(revision: u64, name: &str) -> v1::WatchResponse {
         ..Default::default()
     };
     let events = vec![
-        new(revision, v1::resource::Kind::Database(database)),
-        new(revision, v1::resource::Kind::Collection(collection)),
+        created(revision, v1::resource::Kind::Database(database)),
+        created(revision, v1::resource::Kind::Collection(collection)),
     ];
     v1::WatchResponse {
         revision,
@@ -48,15 +49,14 @@ async fn restart_all(cluster: &Cluster) {
     }
 }
 
+fn is_cached(catalog: &Catalog, name: &str) -> bool {
+    let found = catalog.collection("", name);
+    found.expect("the cache is fresh").is_some()
+}
+
 fn lookup_error(catalog: &Catalog) -> String {
     let error = catalog.collection("", "books").expect_err("the cache is stale");
-    assert!(matches!(
-        error,
-        Error::Unavailable {
-            outcome: Outcome::NotExecuted,
-            ..
-        }
-    ));
+    assert_unavailable(&error, Outcome::NotExecuted);
     error.to_string()
 }
 
@@ -73,21 +73,16 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
     let books = catalog
         .collection("default", "books")
         .expect("the cache is fresh");
-    assert_eq!(books.expect("it is there").collection.id, 5);
-    assert!(
-        catalog
-            .collection("", "maps")
-            .expect("the cache is fresh")
-            .is_none()
-    );
+    assert_eq!(books.expect("the collection is cached").collection.id, 5);
+    assert!(!is_cached(&catalog, "maps"));
     assert_eq!(catalog.status().age, Some(Duration::from_millis(100)));
 
     sleep(Duration::from_secs(20)).await;
     assert_eq!(catalog.status().age, Some(Duration::from_millis(20_100)));
     let message = lookup_error(&catalog);
     assert!(message.contains("for 20.1s"), "{message}");
-    let patient = catalog.with_age_max(Duration::MAX);
-    assert!(patient.collection("", "books").expect("of any age").is_some());
+    let any_age = catalog.with_age_max(Duration::MAX);
+    assert!(any_age.collection("", "books").expect("of any age").is_some());
     let missed = timeout(Duration::from_secs(60), catalog.reached(6)).await;
     let missed = missed
         .expect("within the client's deadline")
@@ -105,18 +100,8 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
         .reached(6)
         .await
         .expect("another replica delivers it");
-    assert!(
-        catalog
-            .collection("", "maps")
-            .expect("the cache is fresh")
-            .is_some()
-    );
-    assert!(
-        catalog
-            .collection("", "books")
-            .expect("the cache is fresh")
-            .is_some()
-    );
+    assert!(is_cached(&catalog, "maps"));
+    assert!(is_cached(&catalog, "books"));
 
     client.close().await;
     assert!(matches!(catalog.reached(7).await, Err(Error::Unavailable { .. })));
@@ -136,16 +121,6 @@ async fn a_catalog_is_rebuilt_after_a_compaction() {
     }
     restart_all(&cluster).await;
     catalog.reached(45).await.expect("the state is delivered again");
-    assert!(
-        catalog
-            .collection("", "maps")
-            .expect("the cache is fresh")
-            .is_some()
-    );
-    assert!(
-        catalog
-            .collection("", "books")
-            .expect("the cache is fresh")
-            .is_none()
-    );
+    assert!(is_cached(&catalog, "maps"));
+    assert!(!is_cached(&catalog, "books"));
 }

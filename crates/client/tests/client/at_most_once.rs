@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_client::{Error, Outcome, v1};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
-use crate::cluster::{Cluster, database, sequences};
-use crate::model::{not_leader, refused};
+use crate::assertions::assert_unavailable;
+use crate::cluster::{Cluster, database, ids, sequences, spawn_allocate};
+use crate::model::{not_leader, rejected};
 use crate::replica::Rule;
 
 fn lost() -> Status {
@@ -50,25 +51,10 @@ async fn concurrent_callers_share_one_registration() {
 async fn when_the_registering_caller_times_out_the_next_one_registers() {
     let cluster = Cluster::leaderless(3).await;
     let client = cluster.client();
-    let first = tokio::spawn({
-        let ids = client.with_deadline(Duration::from_millis(100)).ids();
-        async move { ids.allocate(1).await }
-    });
-    let second = tokio::spawn({
-        let ids = client.ids();
-        async move { ids.allocate(1).await }
-    });
+    let first = spawn_allocate(&client.with_deadline(Duration::from_millis(100)), 1);
+    let second = spawn_allocate(&client, 1);
     let error = first.await.expect("no panic").expect_err("there is no leader");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_unavailable(&error, Outcome::NotExecuted);
     cluster.elect(2, 1);
     assert_eq!(second.await.expect("no panic").expect("allocated"), 1..2);
 }
@@ -80,13 +66,8 @@ async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
     let client = cluster.client();
     // The first is stuck for a while and holds the floor down.
     cluster[1].script([Rule::Hang]);
-    let stuck = tokio::spawn({
-        let ids = client.with_deadline(Duration::from_secs(2)).ids();
-        async move { ids.allocate(1).await }
-    });
-    while cluster[1].rules_left() > 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
+    let stuck = spawn_allocate(&client.with_deadline(Duration::from_secs(2)), 1);
+    cluster[1].script_consumed().await;
     let ids = client.ids();
     let results = join_all((0..100).map(|_| ids.allocate(1))).await;
     assert!(results.iter().all(Result::is_ok));
@@ -119,33 +100,15 @@ async fn a_timeout_reports_whether_the_write_may_have_been_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    let impatient = client.with_deadline(Duration::from_millis(500)).ids();
+    let short_deadline = client.with_deadline(Duration::from_millis(500)).ids();
     cluster[1].script([Rule::ExecuteThenHang]);
-    let error = impatient.allocate(1).await.expect_err("hangs");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::Unknown,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = short_deadline.allocate(1).await.expect_err("hangs");
+    assert_unavailable(&error, Outcome::Unknown);
     assert!(error.to_string().contains("still in flight"), "{error}");
 
     cluster[1].script((0..20).map(|_| Rule::Fail(not_leader(None))));
-    let error = impatient.allocate(1).await.expect_err("refuses");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::NotExecuted,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let error = short_deadline.allocate(1).await.expect_err("rejected");
+    assert_unavailable(&error, Outcome::NotExecuted);
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,23 +134,14 @@ async fn an_evicted_client_does_not_retry_a_write_that_may_have_been_executed() 
     client.ids().allocate(1).await.expect("allocated");
     cluster[1].script([
         Rule::ExecuteThenFail(lost()),
-        Rule::Fail(refused(v1::Reason::ClientUnknown)),
+        Rule::Fail(rejected(v1::Reason::ClientUnknown)),
     ]);
     let error = client
         .ids()
         .allocate(1)
         .await
         .expect_err("the outcome is unknown");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::Unknown,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_unavailable(&error, Outcome::Unknown);
     assert_eq!(cluster.model().executed.len(), 2, "it was not executed again");
     client
         .ids()
@@ -214,34 +168,25 @@ async fn concurrent_writes_of_an_evicted_client_register_once() {
 async fn an_evicted_request_id_is_replaced_only_if_the_write_was_not_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].script([Rule::Fail(refused(v1::Reason::RequestForgotten))]);
+    cluster[1].script([Rule::Fail(rejected(v1::Reason::RequestForgotten))]);
     client.ids().allocate(1).await.expect("allocated");
     assert_eq!(sequences(cluster.model()), [2], "under the next number");
 
-    let forgotten = Rule::Fail(refused(v1::Reason::RequestForgotten));
+    let forgotten = Rule::Fail(rejected(v1::Reason::RequestForgotten));
     cluster[1].script([Rule::ExecuteThenFail(lost()), forgotten]);
     let error = client
         .ids()
         .allocate(1)
         .await
         .expect_err("the outcome is unknown");
-    assert!(
-        matches!(
-            error,
-            Error::Unavailable {
-                outcome: Outcome::Unknown,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_unavailable(&error, Outcome::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].script((0..50).map(|_| Rule::Fail(refused(v1::Reason::ClientUnknown))));
+    cluster[1].script((0..50).map(|_| Rule::Fail(rejected(v1::Reason::ClientUnknown))));
     let error = client
         .ids()
         .allocate(1)
@@ -260,11 +205,7 @@ async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed()
     for (from, to, streamed) in [(1, 2, false), (2, 3, true)] {
         cluster[from].script([Rule::ExecuteThenHang]);
         let call = tokio::spawn({
-            let (ids, writes) = (client.ids(), writes.clone());
-            let request = v1::AllocIdRequest {
-                request: None,
-                count: 1,
-            };
+            let (request, ids, writes) = (ids(1), client.ids(), writes.clone());
             async move {
                 if streamed {
                     writes.send(request).await.expect("sent").await.map(drop)
@@ -273,22 +214,11 @@ async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed()
                 }
             }
         });
-        while cluster[from].rules_left() > 0 {
-            sleep(Duration::from_millis(1)).await;
-        }
-        cluster[to].script([Rule::Fail(refused(v1::Reason::ClientUnknown))]);
+        cluster[from].script_consumed().await;
+        cluster[to].script([Rule::Fail(rejected(v1::Reason::ClientUnknown))]);
         cluster.elect(to, to);
         let error = call.await.expect("no panic").expect_err("the outcome is unknown");
-        assert!(
-            matches!(
-                error,
-                Error::Unavailable {
-                    outcome: Outcome::Unknown,
-                    ..
-                }
-            ),
-            "{error}"
-        );
+        assert_unavailable(&error, Outcome::Unknown);
     }
     assert_eq!(cluster.model().executed.len(), 3, "nothing was executed again");
 }
