@@ -15,8 +15,8 @@
 //!
 //! - No acknowledged write is lost or duplicated, and no read is stale ([`oracle`]).
 //! - etcd clients see correct keys, transactions, watches and leases (`quorate_testkit::etcd_load`).
-//! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold ([`invariants`],
-//!   `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
+//! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold
+//!   ([`invariants`], `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
 //! - Each term has one leader, which is not deposed while only liveness links are broken.
 //! - An index always has the same digest on every replica, and each state is consistent.
 //! - A cluster whose disks are all slow keeps serving and does not keep electing.

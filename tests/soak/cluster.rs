@@ -1,5 +1,5 @@
-//! A cluster that can suffer every fault in [`FaultKind`]. Each replica has its own network namespace, disk and
-//! clock.
+//! A cluster that can suffer every fault in [`FaultKind`]. Each replica has its own network namespace, disk
+//! and clock.
 //!
 //! [`Cluster::heal`] ends all faults and restarts every replica. It reports a replica that exited without
 //! cause. The module `schedule` decides which faults happen when.

@@ -2,6 +2,11 @@
 //!
 //! A renamed item of a module that kept its name has its alias in that module.
 
+#![allow(
+    clippy::needless_arbitrary_self_type,
+    reason = "`renamed!` takes `self` like any other parameter"
+)]
+
 use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::Arc;

@@ -100,11 +100,8 @@ impl Load {
     pub async fn start(seeds: &[String], options: LoadOptions) -> Result<Self, KitError> {
         // Writers and readers use separate clients, so that a reader learns nothing from a writer's
         // responses.
-        let connect = || {
-            Client::builder(seeds.to_vec())
-                .deadline(options.deadline)
-                .connect()
-        };
+        let builder = Client::builder(seeds.to_vec()).deadline(options.deadline);
+        let connect = || builder.clone().connect();
         let (client, writing, reading) = (connect()?, connect()?, connect()?);
         client.ready().await?;
         let registers: Vec<String> = (0..options.registers)
@@ -215,14 +212,10 @@ impl Load {
         let root = self.client.root();
         let databases: Vec<v1::Database> = root.list_databases_all().try_collect().await?;
         let collections: Vec<v1::Collection> = root.list_collections_all("").try_collect().await?;
-        for database in databases
-            .iter()
-            .filter(|database| *database.name != marker(&self.options))
-        {
-            if let (true, Some(value)) = (
-                database.name.starts_with(&self.options.prefix),
-                database.properties.get(PROPERTY),
-            ) {
+        for database in &databases {
+            let is_register =
+                database.name.starts_with(&self.options.prefix) && database.name != marker(&self.options);
+            if is_register && let Some(value) = database.properties.get(PROPERTY) {
                 end.insert(database.name.clone(), value.clone());
             }
         }

@@ -62,7 +62,7 @@ async fn watch(channel: &Channel, key: &str) -> Streaming<WatchResponse> {
     responses
 }
 
-/// Runs `misbehave` against the leader, and checks that no replica crashes and that the leader stays the same.
+/// Runs `misbehave` against the leader, and checks that no replica crashes and the leader stays the same.
 async fn at_the_leader<T>(
     cluster: &TestCluster,
     stable: &LeaderCheck,

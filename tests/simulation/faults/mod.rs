@@ -31,7 +31,7 @@ const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
-/// The name under which a power loss of all replicas is counted. Each replica gets a [`FaultKind::PowerLost`].
+/// The counter of power losses of all replicas at once. Each replica gets a [`FaultKind::PowerLost`].
 const BLACKOUT: &str = "power cut of all replicas at once";
 /// The name under which a wiped volume is counted. It comes with a [`FaultKind::Killed`].
 const WIPED: &str = "volume lost";

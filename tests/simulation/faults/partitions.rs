@@ -16,8 +16,8 @@ impl FaultInjector {
         }
     }
 
-    /// A partition only delays the bytes of such a link, as retransmission does. The simulator never resends a
-    /// lost segment, so one direction would stay dead while the other works, which TCP does not allow.
+    /// A partition only delays the bytes of such a link, as retransmission does. The simulator never resends
+    /// a lost segment, so one direction would stay dead while the other works, which TCP does not allow.
     /// Replicas ping in both directions and reconnect, but a client may pause for hours.
     fn is_client_link(&self, one: &str, other: &str) -> bool {
         self.targets

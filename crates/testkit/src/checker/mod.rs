@@ -8,7 +8,7 @@
 //! The history is under test too: if the watch that collected it drops a change, an acknowledged write is
 //! reported as lost.
 //!
-//! [`linearizability`] searches for an order instead, without revisions or a history. [`keys`] checks etcd clients.
+//! [`linearizability`] searches for an order instead, without revisions. [`keys`] checks etcd clients.
 
 pub mod keys;
 pub mod linearizability;

@@ -105,10 +105,8 @@ fn every_broken_history_is_caught() {
         (
             "an acknowledged write is lost, from the history and the end",
             |scenario| {
-                scenario
-                    .record
-                    .writes
-                    .push(wrote("z", "z1", (200, 210), WriteOutcome::Acknowledged));
+                let write = wrote("z", "z1", (200, 210), WriteOutcome::Acknowledged);
+                scenario.record.writes.push(write);
             },
             &["the acknowledged write of z1 to z is lost"],
         ),
@@ -171,10 +169,8 @@ fn every_broken_history_is_caught() {
             "a write takes effect before one that was acknowledged before it was called",
             |scenario| {
                 scenario.history.insert(3, change(13, "y", "y4"));
-                scenario
-                    .record
-                    .writes
-                    .push(wrote("y", "y4", (93, 94), WriteOutcome::Acknowledged));
+                let write = wrote("y", "y4", (93, 94), WriteOutcome::Acknowledged);
+                scenario.record.writes.push(write);
                 scenario.record.reads.truncate(4);
                 scenario.end.insert("y".to_owned(), "y4".to_owned());
             },
@@ -183,10 +179,8 @@ fn every_broken_history_is_caught() {
         (
             "the history goes back",
             |scenario| {
-                scenario
-                    .record
-                    .writes
-                    .push(wrote("z", "z1", (7, 300), WriteOutcome::Acknowledged));
+                let write = wrote("z", "z1", (7, 300), WriteOutcome::Acknowledged);
+                scenario.record.writes.push(write);
                 scenario.history.push(change(10, "z", "z1"));
                 scenario.end.insert("z".to_owned(), "z1".to_owned());
             },

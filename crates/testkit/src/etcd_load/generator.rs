@@ -1,8 +1,8 @@
 //! Generates a client's requests from a random seed and the responses it has seen.
 //!
 //! Every request is valid, and every written value is unique. A request on a register key touches no other
-//! key, so that [`crate::checker::linearizability`] can check it. Shared keys are also used in ranges and multi-key
-//! transactions. This module does no I/O.
+//! key, so that [`crate::checker::linearizability`] can check it. Shared keys are also used in ranges and
+//! multi-key transactions. This module does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -74,7 +74,7 @@ impl ReportedRows {
             let times = seen.remove(binlog).unwrap_or(0);
             let what = match (outcome, times) {
                 (Outcome::Counted, 0) => "was accepted, and is lost",
-                (Outcome::Fenced, 1..) => "was accepted under a stale epoch",
+                (Outcome::Fenced, 1..) => "was accepted under an old epoch",
                 (_, 2..) => "counts more than once",
                 _ => continue,
             };
@@ -126,7 +126,7 @@ mod tests {
             (
                 "forged",
                 &[(21, 60), (9, 0)],
-                "binlog 9 was accepted under a stale epoch",
+                "binlog 9 was accepted under an old epoch",
             ),
             (
                 "out of nowhere",

@@ -6,7 +6,8 @@
 //!
 //! Faults are packet filter rules in the receiver's namespace. A cut drops packets silently, like a broken
 //! cable, and closes no connection. A rejection responds with a TCP reset, as a firewall may. Delay comes
-//! from limiting bandwidth with [`Network::limit_bandwidth`], because many kernels lack the module for a fixed delay.
+//! from limiting bandwidth with [`Network::limit_bandwidth`], because many kernels lack the module for a
+//! fixed delay.
 //!
 //! This module needs root, `ip` (iproute2), `iptables` and `nsenter`. [`unavailable`] reports what is
 //! missing.

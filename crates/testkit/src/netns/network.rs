@@ -134,18 +134,9 @@ impl Network {
         self.limited_hosts().push(host);
         for (location, device) in self.ends(host) {
             let name = self.namespace(location);
-            let queue = [
-                "root",
-                "tbf",
-                "rate",
-                &rate,
-                "burst",
-                "8kb",
-                "latency",
-                QUEUE_LATENCY_MAX,
-            ];
-            let replace = ["-n", &name, "qdisc", "replace", "dev", &device];
-            run("tc", &[&replace[..], &queue].concat())?;
+            let replace = ["-n", &name, "qdisc", "replace", "dev", &device, "root", "tbf"];
+            let limits = ["rate", &rate, "burst", "8kb", "latency", QUEUE_LATENCY_MAX];
+            run("tc", &[&replace[..], &limits].concat())?;
         }
         Ok(())
     }

@@ -89,30 +89,22 @@ impl Rule {
     }
 
     pub(super) fn arguments(&self) -> Vec<String> {
-        let mut arguments: Vec<String> = ["-A", "INPUT"].map(str::to_owned).into();
-        arguments.extend(["-s".to_owned(), self.from.address().to_string()]);
-        match (self.ports, self.target) {
-            (Ports::All, Target::Drop | Target::DropSome(_)) => {}
+        let ports = match (self.ports, self.target) {
+            (Ports::All, Target::Drop | Target::DropSome(_)) => String::new(),
             // Only TCP has resets.
-            (Ports::All, Target::Reject) => arguments.extend(["-p", "tcp"].map(str::to_owned)),
-            (Ports::To(port), _) => {
-                arguments.extend(["-p", "tcp", "--dport", &port.to_string()].map(str::to_owned))
-            }
-            (Ports::From(port), _) => {
-                arguments.extend(["-p", "tcp", "--sport", &port.to_string()].map(str::to_owned));
-            }
-        }
-        if let Target::DropSome(percent) = self.target {
-            let some = ["-m", "statistic", "--mode", "random", "--probability"].map(str::to_owned);
-            arguments.extend(some);
-            arguments.push(format!("0.{percent:02}"));
-        }
-        let target: &[&str] = match self.target {
-            Target::Drop | Target::DropSome(_) => &["-j", "DROP"],
-            Target::Reject => &["-j", "REJECT", "--reject-with", "tcp-reset"],
+            (Ports::All, Target::Reject) => "-p tcp".to_owned(),
+            (Ports::To(port), _) => format!("-p tcp --dport {port}"),
+            (Ports::From(port), _) => format!("-p tcp --sport {port}"),
         };
-        arguments.extend(target.iter().map(|word| (*word).to_owned()));
-        arguments
+        let target = match self.target {
+            Target::Drop => "-j DROP".to_owned(),
+            Target::DropSome(percent) => {
+                format!("-m statistic --mode random --probability 0.{percent:02} -j DROP")
+            }
+            Target::Reject => "-j REJECT --reject-with tcp-reset".to_owned(),
+        };
+        let rule = format!("-A INPUT -s {} {ports} {target}", self.from.address());
+        rule.split_whitespace().map(str::to_owned).collect()
     }
 }
 

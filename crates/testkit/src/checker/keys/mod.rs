@@ -394,8 +394,8 @@ fn values_of<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
     }
 }
 
-/// Converts the calls on one key to operations for [`super::linearizability`]. Every call that touches the key must
-/// touch no other, and must either write or return what it found.
+/// Converts the calls on one key to operations for [`super::linearizability`]. Every call that touches the
+/// key must touch no other, and must either write or return what it found.
 #[must_use]
 pub fn operations_of(calls: &[Call], key: &[u8]) -> Vec<Operation> {
     let on_key = calls.iter().filter(|call| key_of(&call.request) == key);
