@@ -12,16 +12,14 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::answered::{Diagnosed, LastReadError};
+use crate::diagnosis::{Diagnosed, LastReadError};
 use crate::keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
 use crate::network::{Listener, Network, Stream};
 
 /// The endpoint for `host:port`, with the settings that all Quorate channels share.
 ///
-/// HTTP/2 pings detect dead connections, because by default tonic waits forever on a half-open one.
-///
-/// # Errors
-/// If the address is not valid in a URI.
+/// HTTP/2 pings detect dead connections, because by default tonic waits forever on a half-open one. Fails if
+/// the address is not valid in a URI.
 pub fn channel_endpoint(
     address: &str,
     connect_timeout: Duration,
@@ -36,10 +34,8 @@ pub fn channel_endpoint(
         .keep_alive_while_idle(true))
 }
 
-/// Connects a channel through `network`. The channel reconnects after each connection loss.
-///
-/// # Errors
-/// When there is no connection now.
+/// Connects a channel through `network`. The channel reconnects after each connection loss. Fails when there
+/// is no connection now.
 pub async fn connect(
     endpoint: &Endpoint,
     network: Arc<dyn Network>,
@@ -54,36 +50,36 @@ pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
     connect_lazy_recording(endpoint, network, &LastReadError::default())
 }
 
-/// Like [`connect_lazy`], and records connection errors in `mishap`.
+/// Like [`connect_lazy`], and records connection errors in `last_error`.
 #[must_use]
 pub fn connect_lazy_recording(
     endpoint: &Endpoint,
     network: Arc<dyn Network>,
-    mishap: &LastReadError,
+    last_error: &LastReadError,
 ) -> Channel {
-    let mishap = mishap.clone();
-    let connector = service_fn(move |uri| dial(Arc::clone(&network), uri, mishap.clone()));
+    let last_error = last_error.clone();
+    let connector = service_fn(move |uri| dial(Arc::clone(&network), uri, last_error.clone()));
     endpoint.connect_with_connector_lazy(connector)
 }
 
-/// Like [`connect_lazy_recording`], for links that may be slow: a ping that waits behind data does not end the
-/// connection. See [`Monitored`].
+/// Like [`connect_lazy_recording`], for links that may be slow: a ping that waits behind data does not end
+/// the connection. See [`Monitored`].
 #[must_use]
 pub fn connect_lazy_monitored(
     endpoint: Endpoint,
     network: Arc<dyn Network>,
-    mishap: &LastReadError,
+    last_error: &LastReadError,
     ping_after: Duration,
     ping_timeout: Duration,
 ) -> (Channel, Traffic) {
     let traffic = Traffic::default();
-    let (mishap, counted) = (mishap.clone(), traffic.clone());
+    let (last_error, counted) = (last_error.clone(), traffic.clone());
     let connector = service_fn(move |uri| {
-        let (network, mishap, traffic) = (Arc::clone(&network), mishap.clone(), counted.clone());
+        let (network, last_error, traffic) = (Arc::clone(&network), last_error.clone(), counted.clone());
         async move {
             let stream = dial_uri(&*network, &uri).await?;
             let socket = stream.socket();
-            let stream = Diagnosed::new(stream, mishap);
+            let stream = Diagnosed::new(stream, last_error);
             let stream = Monitored::new(stream, socket, ping_after, move || ping_timeout);
             Ok::<_, io::Error>(TokioIo::new(stream.counting(traffic)))
         }
@@ -94,9 +90,13 @@ pub fn connect_lazy_monitored(
     (endpoint.connect_with_connector_lazy(connector), traffic)
 }
 
-async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: LastReadError) -> io::Result<TokioIo<Diagnosed>> {
+async fn dial(
+    network: Arc<dyn Network>,
+    uri: Uri,
+    last_error: LastReadError,
+) -> io::Result<TokioIo<Diagnosed>> {
     let stream = dial_uri(&*network, &uri).await?;
-    Ok(TokioIo::new(Diagnosed::new(stream, mishap)))
+    Ok(TokioIo::new(Diagnosed::new(stream, last_error)))
 }
 
 async fn dial_uri(network: &dyn Network, uri: &Uri) -> io::Result<Stream> {

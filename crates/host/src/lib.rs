@@ -8,14 +8,14 @@
 #[macro_use]
 mod forward_writes;
 
-mod answered;
 mod certificate;
 mod clock;
 mod connection;
+mod diagnosis;
 pub mod entropy;
 mod files;
-mod first_to_end;
 mod grpc;
+mod high_descriptors;
 mod keepalive;
 mod memory;
 mod network;
@@ -23,10 +23,10 @@ mod priority;
 mod socket;
 mod tcp;
 
-pub use answered::LastReadError;
 pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, Ended, ServedConnection};
+pub use diagnosis::LastReadError;
 pub use files::open_files_max;
 pub use grpc::{
     channel_endpoint, connect, connect_lazy, connect_lazy_monitored, connect_lazy_recording, incoming,

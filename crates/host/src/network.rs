@@ -213,18 +213,12 @@ impl Listener {
         Self(Box::new(listener))
     }
 
-    /// Waits for the next connection. Cancel-safe.
-    ///
-    /// # Errors
-    /// The transport's error. The listener stays usable.
+    /// Waits for the next connection. Cancel-safe. The listener stays usable after an error.
     pub async fn accept(&mut self) -> io::Result<Stream> {
         self.0.accept().await
     }
 
     /// The address that peers can dial, `host:port`.
-    ///
-    /// # Errors
-    /// The transport's error.
     pub fn local_address(&self) -> io::Result<String> {
         self.0.local_address()
     }

@@ -7,14 +7,10 @@ use rustix::process::{getpriority_process, setpriority_process};
 /// The increase of a thread's nice value. Under contention, the thread gets about a third of the CPU time of
 /// others.
 const NICER_BY: i32 = 5;
-/// The highest nice value.
 const NICE_MAX: i32 = 19;
 
 /// Permanently lowers the priority of this thread, so that consensus runs first. Does nothing outside Linux,
-/// where it would affect the whole process.
-///
-/// # Errors
-/// The kernel's error. The thread then keeps its priority.
+/// where it would affect the whole process. After an error, the thread keeps its priority.
 pub fn lower_thread_priority() -> io::Result<()> {
     if cfg!(target_os = "linux") {
         let nice = getpriority_process(None)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
-use crate::first_to_end::TcpFirstToEnd;
+use crate::high_descriptors::HighDescriptorTcp;
 use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 
 /// Real TCP, without Nagle's delay: every message here is small and urgent.
@@ -33,7 +33,7 @@ impl Network for Tcp {
     }
 
     fn first_to_end(&self) -> Option<Arc<dyn Network>> {
-        Some(Arc::new(TcpFirstToEnd))
+        Some(Arc::new(HighDescriptorTcp))
     }
 }
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_go_both_ways_and_a_closed_listener_refuses() {
+    async fn bytes_go_both_ways_and_a_closed_listener_refuses_connections() {
         assert_round_trip(&Tcp).await;
         assert_round_trip(&*Tcp.first_to_end().expect("it has one")).await;
     }

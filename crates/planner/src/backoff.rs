@@ -30,7 +30,6 @@ pub(crate) struct BalanceBackoff {
 }
 
 impl BalanceBackoff {
-    /// Whether to search now.
     pub(crate) fn should_search(&mut self, now: LogTime, uneven: &Extremes) -> bool {
         let length_ms = match *uneven == self.seen {
             true => self.length_ms,

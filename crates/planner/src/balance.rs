@@ -22,7 +22,6 @@ const TOLERANCE_DIVISOR: u64 = 10;
 /// A search tries to move assignments off this many of the most utilized workers.
 const SOURCES_MAX: usize = 3;
 
-/// Plans moves for each kind of assignment that is unbalanced.
 pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     if context.image.balance().paused {
         state.balance = BalanceBackoff::default();
@@ -84,7 +83,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
     for from in fullest {
         let worker = context.pool.live[from].id;
         let assignments = image.assignments_of_kind(worker, kind, None);
-        for assignment in assignments.take(context.limits.balance_looks) {
+        for assignment in assignments.take(context.limits.balance_scans) {
             let work = assignment.work;
             if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
                 return true;
@@ -106,7 +105,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
             }
             found = true;
             let arriving = arriving.entry(context.pool.live[to].id).or_default();
-            if *arriving < context.limits.to_one {
+            if *arriving < context.limits.per_worker {
                 *arriving += 1;
                 context.start_move(state, work, worker, to, holding.weight);
             }
@@ -190,7 +189,7 @@ mod tests {
     #[test]
     fn moves_to_one_worker_are_limited() {
         let mut world = World::new();
-        world.limits.to_one = 2;
+        world.limits.per_worker = 2;
         world.join("d1", "", &[]);
         for collection in 0..12 {
             world.create(&format!("c{collection}"), 1);

@@ -9,7 +9,7 @@ use quorate_machine::{
 use quorate_types::LogTime;
 
 use crate::limits::Limits;
-use crate::replica_split::{Candidate, divide};
+use crate::replica_split::{Candidate, split_workers};
 use crate::state::{InFlightMove, PlannerState};
 use crate::workers::{LiveWorker, WorkerPool};
 
@@ -31,7 +31,7 @@ pub(crate) struct Context<'a> {
     /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
     splits: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
-    divided: usize,
+    split_count: usize,
     /// The indexes of the workers that have channels of each collection or replica.
     neighbours: BTreeMap<(WorkKind, CollectionId, u64), Vec<usize>>,
 }
@@ -79,12 +79,11 @@ impl<'a> Context<'a> {
             placed: Vec::new(),
             groups,
             splits: BTreeMap::new(),
-            divided: 0,
+            split_count: 0,
             neighbours: BTreeMap::new(),
         }
     }
 
-    /// Schedules another run no later than `time`.
     pub(crate) fn wake_at(&mut self, time: LogTime) {
         self.due = Some(self.due.map_or(time, |due| due.min(time)));
     }
@@ -132,7 +131,7 @@ impl<'a> Context<'a> {
         if let Some(split) = self.splits.get(&collection) {
             return Rc::clone(split);
         }
-        let split = Rc::new(self.divide(collection));
+        let split = Rc::new(self.split_workers(collection));
         if !matches!(*split, ReplicaSplit::Deferred) {
             self.splits.insert(collection, Rc::clone(&split));
         }
@@ -141,20 +140,18 @@ impl<'a> Context<'a> {
 
     /// Whether this run has split the workers for as many collections as it may.
     pub(crate) fn is_split_limit_reached(&self) -> bool {
-        self.divided >= self.limits.divided
+        self.split_count >= self.limits.splits
     }
 
-    /// Whether a worker is in a resource group.
     pub(crate) fn is_in_group(&self, index: usize, group: &str) -> bool {
         self.groups.get(index).is_none_or(|own| own == group)
     }
 
-    /// Whether there are several resource groups.
     pub(crate) fn is_grouped(&self) -> bool {
         !self.groups.is_empty()
     }
 
-    fn divide(&mut self, collection: CollectionId) -> ReplicaSplit {
+    fn split_workers(&mut self, collection: CollectionId) -> ReplicaSplit {
         let load = self.image.load(collection);
         let replicas = load.map_or_else(Vec::new, |load| load.replicas);
         if let [] | [_] = &replicas[..] {
@@ -165,7 +162,7 @@ impl<'a> Context<'a> {
             self.more = true;
             return ReplicaSplit::Deferred;
         }
-        self.divided += 1;
+        self.split_count += 1;
         let serving = self.serving(collection);
         let mut roles = vec![ReplicaRole::default(); self.pool.live.len()];
         let mut groups: BTreeMap<&str, Vec<QueryReplicaId>> = BTreeMap::new();
@@ -203,8 +200,8 @@ impl<'a> Context<'a> {
                 serves: serving.get(&worker.id).copied(),
             })
             .collect();
-        let divided = divide(&candidates, replicas, collection.0);
-        for (((index, _), candidate), replica) in in_group.iter().zip(&candidates).zip(divided) {
+        let split = split_workers(&candidates, replicas, collection.0);
+        for (((index, _), candidate), replica) in in_group.iter().zip(&candidates).zip(split) {
             let serves = candidate.serves;
             roles[*index] = ReplicaRole { replica, serves };
         }

@@ -11,7 +11,6 @@ use crate::state::{InFlightMove, PlannerState};
 /// The most assignments of one worker that a run examines.
 const SCAN_MAX: usize = 1_024;
 
-/// Plans moves off all draining workers.
 pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
     let image = context.image;
     for index in 0..context.pool.live.len() {
@@ -37,7 +36,6 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
     }
 }
 
-/// The result of trying to move an assignment off its worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MoveOutcome {
     /// The assignment is moving, now or already, or must not be moved.

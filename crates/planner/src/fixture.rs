@@ -142,7 +142,6 @@ impl World {
         }
     }
 
-    /// The live session of a worker.
     pub(crate) fn session(&self, worker: WorkerId) -> Session {
         let image = self.image();
         let session = image.worker(worker).and_then(|worker| worker.session);
@@ -254,11 +253,12 @@ impl World {
             let epoch = image.session(session).expect("the session is live").epoch;
             let reports = image.assignments(worker.id).map(|assignment| WorkReport {
                 work: assignment.work,
-                said: match assignment.release {
-                    true => Said::Released,
-                    false => Said::Held {
+                said: if assignment.release {
+                    Said::Released
+                } else {
+                    Said::Held {
                         generation: assignment.generation,
-                    },
+                    }
                 },
             });
             let reports: Vec<_> = reports.collect();
@@ -295,7 +295,6 @@ impl World {
         counts.join(" ")
     }
 
-    /// The name of the worker that holds an assignment.
     pub(crate) fn holder(&self, work: Work) -> Option<&str> {
         let holder = self.image().holding(work)?.holder?;
         let (name, _) = self.ids.iter().find(|(_, id)| **id == holder)?;

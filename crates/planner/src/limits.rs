@@ -12,15 +12,15 @@ pub struct Limits {
     /// Steps of background jobs in one plan.
     pub steps: usize,
     /// Unassigned assignments of one kind that a plan examines.
-    pub looked_at: usize,
+    pub scanned: usize,
     /// Collections with several replicas for which one plan splits the workers.
-    pub divided: usize,
+    pub splits: usize,
     /// Moves in flight between live workers.
     pub in_flight: usize,
     /// Moves in flight to one worker, beyond which the balancer starts no more.
-    pub to_one: usize,
+    pub per_worker: usize,
     /// Assignments of one worker that the balancer examines before it tries the next worker.
-    pub balance_looks: usize,
+    pub balance_scans: usize,
 }
 
 impl Default for Limits {
@@ -30,11 +30,11 @@ impl Default for Limits {
             moves: 2_048,
             reclaims: 4,
             steps: 8,
-            looked_at: 16_384,
-            divided: 512,
+            scanned: 16_384,
+            splits: 512,
             in_flight: 256,
-            to_one: 16,
-            balance_looks: 256,
+            per_worker: 16,
+            balance_scans: 256,
         }
     }
 }

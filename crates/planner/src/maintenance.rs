@@ -11,7 +11,6 @@ use crate::state::PlannerState;
 /// The interval between scans for segments to seal or purge. A scan visits all growing segments.
 const SEGMENT_SCAN_INTERVAL_MS: u64 = 1_000;
 
-/// Reclaims the assignments of lost workers.
 pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
     let commands = |&(worker, remaining): &(_, u64)| {
         let commands = remaining.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;

@@ -19,7 +19,7 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         if !context.has_capacity() {
             return;
         }
-        if examined >= context.limits.looked_at || context.is_split_limit_reached() {
+        if examined >= context.limits.scanned || context.is_split_limit_reached() {
             state.placement_cursors.extend(last.map(|last| (kind, last)));
             context.more = true;
             return;

@@ -9,7 +9,6 @@ const MEMORY_MB: u64 = 16_384;
 /// The number of concurrent index tasks of a worker that does not report its slots.
 const SLOTS: u64 = 1;
 
-/// What a worker reported when it opened its session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WorkerProfile {
     pub(crate) session: LeaseId,

@@ -21,7 +21,7 @@ pub(crate) struct Candidate<'a> {
 /// Returns the replica that each of `candidates` belongs to. `replicas` must be in ascending order.
 /// `rotation` selects the replica that wins ties; it differs between collections, so that leftover workers do
 /// not always go to the first replicas.
-pub(crate) fn divide(
+pub(crate) fn split_workers(
     candidates: &[Candidate<'_>],
     replicas: &[QueryReplicaId],
     rotation: u64,
@@ -209,11 +209,11 @@ mod tests {
         ];
         for (name, workers, replicas, want) in cases {
             let replicas: Vec<_> = (1..=*replicas).map(QueryReplicaId).collect();
-            let divided = divide(&candidates(workers), &replicas, 0);
+            let split = split_workers(&candidates(workers), &replicas, 0);
             let show = |replica: &Option<QueryReplicaId>| {
                 replica.map_or_else(|| "-".to_owned(), |replica| replica.to_string())
             };
-            let labels: Vec<_> = divided.iter().map(show).collect();
+            let labels: Vec<_> = split.iter().map(show).collect();
             assert_eq!(labels.join(" "), *want, "{name}");
         }
     }
@@ -222,9 +222,9 @@ mod tests {
     fn leftover_workers_go_to_a_different_replica_for_each_collection() {
         let replicas = [QueryReplicaId(1), QueryReplicaId(2)];
         for rotation in 0..4 {
-            let divided = divide(&candidates("_- _- _-"), &replicas, rotation);
+            let split = split_workers(&candidates("_- _- _-"), &replicas, rotation);
             let first = replicas[(rotation % 2) as usize];
-            assert_eq!(divided.iter().filter(|has| **has == Some(first)).count(), 2);
+            assert_eq!(split.iter().filter(|has| **has == Some(first)).count(), 2);
         }
     }
 }

@@ -12,7 +12,6 @@ use crate::state::PlannerState;
 
 /// The number of collections that one run checks.
 const COLLECTIONS: usize = 32;
-/// The interval between two scans.
 const INTERVAL_MS: u64 = 100;
 
 /// Checks the next few collections, if the scan is due.

@@ -48,7 +48,6 @@ impl Context<'_> {
         best.or_else(|| self.pool.in_order(kind).filter(is_eligible).take(tries).last())
     }
 
-    /// The split of workers that applies to an assignment.
     pub(crate) fn split_for(&mut self, work: Work) -> Rc<ReplicaSplit> {
         match work {
             Work::QueryChannel { collection, .. } | Work::QuerySegment { collection, .. } => {

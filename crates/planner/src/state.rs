@@ -31,7 +31,6 @@ pub struct PlannerState {
     /// The last collection that the resource group scan checked, and when the scan continues.
     pub(crate) group_scan_cursor: CollectionId,
     pub(crate) group_scan_at: LogTime,
-    /// When to scan next for segments to seal or purge.
     pub(crate) segment_scan_at: LogTime,
     /// When the balancer searches again.
     pub(crate) balance: BalanceBackoff,

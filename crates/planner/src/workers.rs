@@ -56,7 +56,6 @@ impl LiveWorker {
         Utilization::of(weight, self.profile.size(kind))
     }
 
-    /// The utilization with one more assignment of this weight.
     pub(crate) fn utilization_with(&self, kind: WorkKind, weight: u64) -> Utilization {
         let current = self.loads.get(&kind).map_or(0, |load| load.weight);
         Utilization::of(
@@ -65,7 +64,6 @@ impl LiveWorker {
         )
     }
 
-    /// The utilization with one assignment of this weight removed.
     pub(crate) fn utilization_without(&self, kind: WorkKind, weight: u64) -> Utilization {
         let current = self.loads.get(&kind).map_or(0, |load| load.weight);
         Utilization::of(
@@ -171,7 +169,6 @@ impl WorkerPool {
         }))
     }
 
-    /// Adds an assignment to a worker's load.
     pub(crate) fn add_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
         self.change(index, kind, |load| {
             load.count += 1;
@@ -179,7 +176,6 @@ impl WorkerPool {
         });
     }
 
-    /// Removes an assignment from a worker's load.
     pub(crate) fn remove_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
         self.change(index, kind, |load| {
             load.count = load.count.saturating_sub(1);

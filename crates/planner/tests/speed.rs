@@ -245,7 +245,6 @@ fn planning_cost_on_a_large_state() {
     );
 }
 
-/// Reports all assignments of a worker as held.
 fn report(world: &mut World, session: LeaseId, epoch: Epoch) {
     let image = world.machine.image();
     let worker = image.session(session).unwrap().work_as.unwrap();

@@ -19,7 +19,7 @@ use quorate_format::raft::{Membership, Small};
 use quorate_host::entropy;
 use quorate_machine::Command;
 use quorate_store::{
-    Entry, EntryKind, Identity, LogState, MembershipFact, OfflineDirectory, OpenError, Snapshot, Store,
+    Entry, EntryKind, Identity, LogState, MembershipRecord, OfflineDirectory, OpenError, Snapshot, Store,
     StoreError, Vote,
 };
 use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
@@ -93,9 +93,6 @@ pub enum RecoverError {
 impl Recovery {
     /// Locks, reads and verifies the data directory of replica `name`, without changing it. Blocks the
     /// calling thread.
-    ///
-    /// # Errors
-    /// [`RecoverError`] if the directory cannot be recovered.
     pub fn open(data_dir: &Path, name: &MemberName) -> Result<Self, RecoverError> {
         let directory = OfflineDirectory::open(data_dir)?;
         let contents = directory.contents();
@@ -143,9 +140,7 @@ impl Recovery {
     }
 
     /// Creates the new cluster. Its only member gets the addresses in `listed`, or keeps its old ones. Every
-    /// entry in the log is kept, including uncommitted ones. Parts of it block the calling thread.
-    ///
-    /// # Errors
+    /// entry in the log is kept, including uncommitted ones. Parts of it block the calling thread. Fails with
     /// [`RecoverError`] if the addresses are unknown or the new data cannot be written.
     pub async fn run(self, listed: Option<&MemberConfig>) -> Result<Recovered, RecoverError> {
         self.run_with(listed, &[]).await
@@ -203,10 +198,10 @@ impl Recovery {
 
 /// The latest members that a directory has applied, from its membership history or its snapshot. Empty if it
 /// has neither.
-pub(crate) fn applied_members(history: &[MembershipFact], snapshot: Option<&Snapshot>) -> Vec<Member> {
+pub(crate) fn applied_members(history: &[MembershipRecord], snapshot: Option<&Snapshot>) -> Vec<Member> {
     let recorded = history
         .last()
-        .map(|fact| (Some(fact.position.index), &fact.membership));
+        .map(|record| (Some(record.position.index), &record.membership));
     let installed = snapshot.map(|snapshot| {
         let meta = &snapshot.meta;
         (

@@ -14,13 +14,13 @@ use crate::identity::Identity;
 /// A failure that stops the replica: a disk error, damaged data or a broken invariant.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub struct Fault {
+pub struct StoreFault {
     message: String,
     #[source]
     cause: Option<io::Error>,
 }
 
-impl Fault {
+impl StoreFault {
     /// A disk operation on `path` failed. `doing` names the operation, phrased to follow "while".
     pub(crate) fn disk(doing: &str, path: &Path, cause: io::Error) -> Self {
         let message = if is_full(&cause) {
@@ -61,7 +61,7 @@ impl Fault {
 pub enum StoreError {
     /// The store has stopped; this is the first fault.
     #[error(transparent)]
-    Fault(Arc<Fault>),
+    Fault(Arc<StoreFault>),
     /// The store was closed.
     #[error("the store is closed")]
     Closed,
@@ -327,7 +327,6 @@ fn holder(pid: Option<u32>) -> String {
     pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
 }
 
-/// Whether the disk is full or the user's quota is exceeded.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -349,7 +348,7 @@ mod tests {
     #[test]
     fn full_disk_error_names_the_path_and_the_free_space() {
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        let fault = Fault::disk("writing the log", Path::new("/tmp"), full);
+        let fault = StoreFault::disk("writing the log", Path::new("/tmp"), full);
         let message = fault.to_string();
         assert!(
             message.starts_with("the disk is full while writing the log: /tmp has "),

@@ -14,7 +14,7 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// Its node id.
     pub node: NodeId,
-    /// The unique id of this directory; see [`Facts::incarnation`](crate::Facts::incarnation).
+    /// The unique id of this directory; see [`crate::StoreMetadata::incarnation`].
     pub incarnation: Incarnation,
     /// The replica's name.
     pub name: MemberName,
@@ -32,12 +32,11 @@ impl fmt::Display for Identity {
 
 /// The newest data directory format that this version reads and writes.
 ///
-/// Format 1 has raft-log 0.4 chunks in `log/`, snapshots of format 1, and facts in sled 0.34.
+/// Format 1 has raft-log 0.4 chunks in `log/`, snapshots of format 1, and metadata in sled 0.34.
 pub(crate) const DIRECTORY_FORMAT: u64 = 1;
 
 const TITLE: &str = "# Written by quorate: names this data directory. Do not edit.";
 
-/// The contents of the `IDENTITY` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct IdentityFile {
     pub(crate) incarnation: Incarnation,
@@ -45,7 +44,6 @@ pub(crate) struct IdentityFile {
     pub(crate) boots: u64,
 }
 
-/// Why an `IDENTITY` file cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum IdentityFileError {
     Newer { found: u64 },

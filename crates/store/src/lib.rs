@@ -1,7 +1,7 @@
 //! The durable storage of one replica: its log, vote, snapshots, and the metadata of its data directory.
 //!
 //! An acknowledged write survives a crash of the process or the machine, and reads are verified against
-//! checksums. A disk that fails or returns damaged data causes a [`Fault`], which stops the replica.
+//! checksums. A disk that fails or returns damaged data causes a [`StoreFault`], which stops the replica.
 //! [`DiskStore`] implements [`Store`] on files, and [`MemoryStore`] on a simulated disk that loses writes
 //! that were not yet durable.
 //!
@@ -10,24 +10,24 @@
 
 mod disk;
 mod error;
-mod facts;
 mod identity;
-mod intake;
 pub mod limits;
+mod log_queue;
+mod log_view;
 mod memory;
+mod metadata;
 mod snapshot;
 mod stats;
 mod store;
-mod view;
 
 pub use disk::{
     DirectoryContents, DiskOptions, DiskStore, NewDirectory, OfflineDirectory, catches_panics,
     data_directory_around,
 };
-pub use error::{Fault, OpenError, SnapshotError, StoreError};
-pub use facts::{Facts, MembershipFact};
+pub use error::{OpenError, SnapshotError, StoreError, StoreFault};
 pub use identity::Identity;
 pub use memory::{MemoryDisk, MemoryLatency, MemoryStore};
+pub use metadata::{MembershipRecord, StoreMetadata};
 pub use snapshot::{
     Encoder as SnapshotEncoder, RECORDS_PER_WRITE, Snapshot, SnapshotFile, SnapshotId, SnapshotInbox,
     SnapshotMeta, SnapshotReader, SnapshotRecords, SnapshotWriter, Trailer,

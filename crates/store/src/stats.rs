@@ -31,7 +31,6 @@ pub struct StoreStats {
 /// The number of recent flushes from which percentiles are computed.
 const WINDOW: usize = 1024;
 
-/// Counts flushes, and keeps the durations of the recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
     count: u64,

@@ -7,9 +7,9 @@ use quorate_host::BoxFuture;
 use quorate_types::{NodeId, Position, Term};
 use tokio::sync::watch;
 
-use crate::error::{Fault, StoreError};
-use crate::facts::Facts;
+use crate::error::{StoreError, StoreFault};
 use crate::identity::Identity;
+use crate::metadata::StoreMetadata;
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
 use crate::stats::StoreStats;
 
@@ -74,8 +74,8 @@ pub struct LogState {
 /// All writes to the log (entries, votes, truncation, purge) become durable in the order of the calls, and
 /// their callbacks run in that order. No method blocks the caller's thread.
 ///
-/// After the first [`Fault`], every write fails with it. A failed flush is never retried, because the kernel
-/// may have dropped the pages it could not write.
+/// After the first [`StoreFault`], every write fails with it. A failed flush is never retried, because the
+/// kernel may have dropped the pages it could not write.
 pub trait Store: Send + Sync + 'static {
     /// Appends entries to the log. They are readable when this returns, and durable when `done` is called
     /// with `Ok`.
@@ -84,8 +84,8 @@ pub trait Store: Send + Sync + 'static {
     /// [`room`](Self::room) first.
     fn append(&self, entries: Vec<Entry>, done: Done);
 
-    /// Applies backpressure: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`] bytes are waiting for
-    /// the disk. Also resolves if the store has stopped.
+    /// Applies backpressure: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`] bytes are
+    /// waiting for the disk. Also resolves if the store has stopped.
     fn room(&self) -> BoxFuture<'_, ()>;
 
     /// Saves the vote. A vote below the saved one is a broken invariant and stops the store.
@@ -113,18 +113,13 @@ pub trait Store: Send + Sync + 'static {
 
     /// Reads the entries in `[from, to)` that the log holds, oldest first, up to `bytes_max` of payload.
     /// Returns at least one entry if there is one. It may return fewer than requested; call again for the
-    /// rest.
-    ///
-    /// # Errors
-    /// [`StoreError::Fault`] when an entry cannot be read back, or the store has stopped.
+    /// rest. Fails with [`StoreError::Fault`] when an entry cannot be read back, or the store has stopped.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>>;
 
     /// Returns the newest complete snapshot. Cheap.
     fn snapshot(&self) -> Option<Snapshot>;
 
-    /// Starts writing a snapshot. It takes effect only when the writer's `finish` succeeds.
-    ///
-    /// # Errors
+    /// Starts writing a snapshot. It takes effect only when the writer's `finish` succeeds. Fails with
     /// [`StoreError::Snapshot`] when its file cannot be created; the store keeps running.
     fn create_snapshot(
         &self,
@@ -132,33 +127,24 @@ pub trait Store: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>>;
 
     /// Opens the newest complete snapshot for reading or sending. It stays readable when a newer one replaces
-    /// it.
-    ///
-    /// # Errors
-    /// [`StoreError::Fault`] when it cannot be opened.
+    /// it. Fails with [`StoreError::Fault`] when it cannot be opened.
     fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>>;
 
     /// Starts receiving a snapshot from another replica, resuming an earlier transfer of the same id. Only
     /// one transfer is active at a time: this call supersedes an earlier handle, or a transfer of another id.
-    ///
-    /// # Errors
-    /// [`StoreError::Snapshot`] when its file cannot be created; the store keeps running.
+    /// Fails with [`StoreError::Snapshot`] when its file cannot be created; the store keeps running.
     fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>>;
 
     /// Returns the metadata of the data directory. Cheap.
-    fn facts(&self) -> Facts;
+    fn facts(&self) -> StoreMetadata;
 
-    /// Sets the directory's identity, which can be done only once. Durable when this returns.
-    ///
-    /// # Errors
+    /// Sets the directory's identity, which can be done only once. Durable when this returns. Fails with
     /// [`StoreError::IdentityTaken`] when the directory already has a different identity.
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Adds a membership to the history. Durable when this returns. Memberships at later log positions, left
-    /// by a truncated tail, are removed.
-    ///
-    /// # Errors
-    /// [`StoreError::MembershipTooLarge`] beyond [`crate::limits::MEMBERSHIP_BYTES_MAX`].
+    /// by a truncated tail, are removed. Fails with [`StoreError::MembershipTooLarge`] beyond
+    /// [`crate::limits::MEMBERSHIP_BYTES_MAX`].
     fn save_membership(&self, position: Position, membership: Bytes)
     -> BoxFuture<'_, Result<(), StoreError>>;
 
@@ -166,7 +152,7 @@ pub trait Store: Send + Sync + 'static {
     fn stats(&self) -> StoreStats;
 
     /// Subscribes to the first fault. The value is `None` until one occurs, and never changes afterwards.
-    fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>>;
+    fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>>;
 
     /// Flushes all accepted writes and stops the store's threads. Later calls fail with
     /// [`StoreError::Closed`].

@@ -21,7 +21,6 @@ use tokio_rustls::server::TlsStream;
 
 use crate::certificate::common_name;
 
-/// A handshake that takes longer is abandoned.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a failed handshake, the client has this long to read the alert, and may send `LINGER_BYTES_MAX`
 /// meanwhile.
@@ -32,10 +31,8 @@ const LINGER_BYTES_MAX: usize = 64 * 1024;
 const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
 
-/// Returns the configuration for a new connection.
 type CurrentConfig = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
-/// Wraps a listener's connections in TLS.
 pub(crate) struct TlsListener {
     inner: Listener,
     config: CurrentConfig,

@@ -9,7 +9,6 @@ const NAME_CHARS_MAX: usize = 64;
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 
-/// The fields of a certificate that appear in messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CertificateInfo {
     /// Common name or organization of the subject.
@@ -59,7 +58,6 @@ fn fields(der: &[u8]) -> Option<(bool, [AnyRef<'_>; 5])> {
     Some((is_v1, *fields[usize::from(!is_v1)..].first_chunk()?))
 }
 
-/// The values of a subject's attributes of one type.
 fn attributes<'a>(subject: AnyRef<'a>, wanted: &[u8]) -> Option<Vec<AnyRef<'a>>> {
     let sets = children(subject)?.into_iter().filter_map(children);
     let values = sets
@@ -72,7 +70,6 @@ fn attributes<'a>(subject: AnyRef<'a>, wanted: &[u8]) -> Option<Vec<AnyRef<'a>>>
     Some(values.collect())
 }
 
-/// Seconds since the Unix epoch.
 pub(crate) fn unix_s(time: DateTime) -> i64 {
     time.unix_duration().as_secs().cast_signed()
 }
@@ -114,7 +111,7 @@ mod tests {
             name,
             ..CertificateOptions::LOOPBACK
         };
-        Authority::new("house").issue(&wanted).der
+        Authority::new("cluster").issue(&wanted).der
     }
 
     #[test]

@@ -8,11 +8,11 @@ use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
 use crate::certificate::CertificateInfo;
+use crate::configs::{H2, client_config, load_identity, roots, server_verifier};
 use crate::dial::TlsNetwork;
 use crate::error::{File, TlsError};
-use crate::kept::{Reloadable, Reloader};
-use crate::material::{H2, client_config, load_identity, roots, server_verifier};
 use crate::pem::Content;
+use crate::reload::{Reloadable, Reloader};
 
 /// The paths of a client's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,9 +40,6 @@ impl Reloadable for Config {
 
 impl ClientTls {
     /// Reads the files.
-    ///
-    /// # Errors
-    /// [`TlsError`] says what to fix.
     pub fn load(files: &ClientFiles) -> Result<Self, TlsError> {
         let mut paths = vec![(File::Ca, files.ca.clone())];
         if let Some((cert, key)) = files.identity.clone() {
@@ -63,7 +60,8 @@ impl ClientTls {
         Arc::new(TlsNetwork::new(inner, config, None))
     }
 
-    /// Reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL). Never returns; drop the future to stop it.
+    /// Reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL). Never returns; drop the future to
+    /// stop it.
     pub async fn reload_forever(self) {
         self.0.reload_forever().await;
     }

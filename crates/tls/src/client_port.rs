@@ -9,10 +9,10 @@ use rustls::pki_types::UnixTime;
 
 use crate::accept::TlsListener;
 use crate::certificate::CertificateInfo;
+use crate::configs::{client_port, load_identity};
 use crate::error::{File, TlsError};
-use crate::kept::{Reloadable, Reloader};
-use crate::material::{client_port, load_identity};
 use crate::pem::Content;
+use crate::reload::{Reloadable, Reloader};
 
 /// The TLS settings of the client port. Files are in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,9 +74,6 @@ impl Reloadable for Config {
 
 impl ClientPortTls {
     /// Reads the files.
-    ///
-    /// # Errors
-    /// [`TlsError`] says what to fix.
     pub fn load(settings: &ClientPortSettings) -> Result<Self, TlsError> {
         let ClientPortSettings {
             cert,

@@ -18,12 +18,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Returns the configuration for a new connection.
 type CurrentConfig = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
-/// Wraps a listener in TLS.
 type WrapListener = Box<dyn Fn(Listener) -> Listener + Send + Sync>;
 
-/// Wraps a network's connections in TLS.
 pub(crate) struct TlsNetwork {
     inner: Arc<dyn Network>,
     config: CurrentConfig,

@@ -64,7 +64,6 @@ impl Content {
         }
     }
 
-    /// The private key in the file.
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let text = normalized(&self.bytes);
         match PrivateKeyDer::from_pem_slice(text.as_bytes()) {

@@ -1,4 +1,5 @@
-//! The cryptography: ring's, and P-521 from the `p521` crate, because ring lacks that curve and etcd accepts it.
+//! The cryptography: ring's, and P-521 from the `p521` crate, because ring lacks that curve and etcd accepts
+//! it.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,7 +15,7 @@ use rustls::pki_types::{
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
-use crate::direct::Algorithms;
+use crate::lenient::Algorithms;
 
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 static P521_SHA256: P521Verifier = P521Verifier(&SHA256, alg_id::ECDSA_SHA256);
@@ -53,7 +54,6 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }
 
-/// Verifies P-521 signatures over one kind of hash.
 #[derive(Debug)]
 struct P521Verifier(&'static digest::Algorithm, AlgorithmIdentifier);
 

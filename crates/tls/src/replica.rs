@@ -17,15 +17,15 @@ use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::TlsListener;
 use crate::certificate::CertificateInfo;
-use crate::dial::{TlsNetwork, host, server_name};
-use crate::error::{File, TlsError};
-use crate::kept::{Reloadable, Reloader};
-use crate::material::{
+use crate::configs::{
     Identity, client_config, client_port, client_verifier, load_identity, roots, server_config,
     server_verifier, split_chain,
 };
+use crate::dial::{TlsNetwork, host, server_name};
+use crate::error::{File, TlsError};
 use crate::pem::Content;
 use crate::provider::provider;
+use crate::reload::{Reloadable, Reloader};
 use crate::verifier::is_ca_used_as_leaf;
 
 /// The paths of a replica's PEM files.
@@ -63,9 +63,6 @@ impl Reloadable for Configs {
 impl ReplicaTls {
     /// Reads a replica's files, and verifies its certificate as its peers would when they dial `addresses`
     /// (each `host:port`).
-    ///
-    /// # Errors
-    /// [`TlsError`] says what to fix.
     pub fn load<'a>(
         files: &ReplicaFiles,
         addresses: impl IntoIterator<Item = &'a str>,
@@ -112,8 +109,8 @@ impl ReplicaTls {
         )
     }
 
-    /// Logs the certificate in use, then reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL) and warns
-    /// when the certificate is about to expire. Never returns; drop the future to stop it.
+    /// Logs the certificate in use, then reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL)
+    /// and warns when the certificate is about to expire. Never returns; drop the future to stop it.
     pub async fn reload_forever(self) {
         self.0.reload_forever().await;
     }

@@ -12,18 +12,15 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::certificate::CertificateInfo;
+use crate::configs::{H2, roots, server_verifier};
 use crate::dial::TlsNetwork;
 use crate::error::{File, TlsError};
-use crate::kept::{Reloadable, Reloader};
-use crate::material::{H2, roots, server_verifier};
 use crate::pem::Content;
 use crate::provider::provider;
+use crate::reload::{Reloadable, Reloader};
 
 /// Returns a network that dials HTTP/2 servers over TLS 1.2 or 1.3. A server's certificate must be signed by
 /// one in the file `ca`, or be one of them.
-///
-/// # Errors
-/// [`TlsError`] if the file cannot be used.
 pub fn https_network(ca: &Path, inner: Arc<dyn Network>) -> Result<Arc<dyn Network>, TlsError> {
     let reloader = Reloader::load(vec![(File::Ca, ca.to_owned())], Box::new(build), UnixTime::now())?;
     let config = Arc::clone(&reloader.current().0);

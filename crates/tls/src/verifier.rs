@@ -13,7 +13,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
 
-use crate::direct::{CLIENT_AUTH, Certificate, SERVER_AUTH};
+use crate::lenient::{CLIENT_AUTH, Certificate, SERVER_AUTH};
 
 /// A webpki verifier, with the roots and algorithms that it was built from.
 #[derive(Debug)]

@@ -130,7 +130,7 @@ async fn rejection_message(network: &dyn Network, address: &str) -> String {
 
 #[tokio::test]
 async fn only_replicas_of_the_same_ca_can_connect() {
-    let (cluster, other) = (TestCa::new("house"), TestCa::new("another house"));
+    let (cluster, other) = (TestCa::new("cluster"), TestCa::new("another cluster"));
     let network = cluster.network();
     let (address, mut failures) = echo(listen(&*network).await);
     let mut why = async || {
@@ -171,7 +171,7 @@ async fn only_replicas_of_the_same_ca_can_connect() {
 
 #[tokio::test]
 async fn certificate_must_match_the_dialled_name() {
-    let cluster = TestCa::new("house");
+    let cluster = TestCa::new("cluster");
     let elsewhere = cluster.paths(&CertificateOptions {
         name: "b",
         hosts: &["replica-b.test"],
@@ -204,7 +204,7 @@ async fn certificate_must_match_the_dialled_name() {
 
 #[tokio::test]
 async fn clients_need_a_certificate_only_where_there_is_a_ca_for_them() {
-    let (cluster, clients) = (TestCa::new("house"), TestCa::new("clients"));
+    let (cluster, clients) = (TestCa::new("cluster"), TestCa::new("clients"));
     let ca = clients.paths(&CertificateOptions::LOOPBACK).ca;
     let cluster_ca = cluster.paths(&CertificateOptions::LOOPBACK).ca;
     let client_paths = clients.paths(&CertificateOptions {
@@ -235,7 +235,7 @@ async fn clients_need_a_certificate_only_where_there_is_a_ca_for_them() {
 
 #[tokio::test]
 async fn plaintext_peer_gets_a_clear_error_in_both_directions() {
-    let cluster = TestCa::new("house");
+    let cluster = TestCa::new("cluster");
     let (address, mut failures) = echo(listen(&*cluster.network()).await);
     let mut plain = Tcp.dial(&address).await.unwrap();
     plain
@@ -282,7 +282,7 @@ async fn plaintext_peer_gets_a_clear_error_in_both_directions() {
 
 #[tokio::test]
 async fn network_results_pass_through_unchanged() {
-    let network = TestCa::new("house").network();
+    let network = TestCa::new("cluster").network();
     let closed_port = listen(&Tcp).await.local_address().unwrap();
     let error = network.dial(&closed_port).await.map(drop).unwrap_err();
     assert_eq!(
@@ -294,14 +294,14 @@ async fn network_results_pass_through_unchanged() {
         network.resolve("127.0.0.1:7").await.unwrap(),
         ["127.0.0.1:7".parse().unwrap()]
     );
-    let client = TestCa::new("house").client(false);
+    let client = TestCa::new("cluster").client(false);
     let listening = client.listen("127.0.0.1:0").await.map(drop).unwrap_err();
     assert_eq!(listening.kind(), io::ErrorKind::Unsupported);
 }
 
 #[tokio::test]
 async fn silent_client_times_out_without_blocking_others() {
-    let network = TestCa::new("house").network();
+    let network = TestCa::new("cluster").network();
     let (address, mut failures) = echo(listen(&*network).await);
     let mut silent = Tcp.dial(&address).await.unwrap();
     ping(&*network, &address).await.unwrap();
@@ -312,7 +312,7 @@ async fn silent_client_times_out_without_blocking_others() {
 
 #[tokio::test]
 async fn peer_close_is_detected_immediately() {
-    let network = TestCa::new("house").network();
+    let network = TestCa::new("cluster").network();
     let mut listener = listen(&*network).await;
     let address = listener.local_address().unwrap();
     let accepting = async {

@@ -38,9 +38,6 @@ pub struct MemberName(String);
 
 impl MemberName {
     /// Checks a name.
-    ///
-    /// # Errors
-    /// [`NameError`] says which rule it breaks.
     pub fn new(name: impl Into<String>) -> Result<Self, NameError> {
         let name = name.into();
         let first = name.bytes().next().ok_or(NameError::Empty)?;
@@ -132,9 +129,6 @@ impl std::error::Error for AddressError {}
 /// Checks the syntax of `host:port` without resolving it. IPv6 hosts need brackets.
 ///
 /// The state machine calls this, so the set of accepted addresses must not change.
-///
-/// # Errors
-/// [`AddressError`] names what is missing or wrong.
 pub fn check_address(address: &str) -> Result<(), AddressError> {
     let invalid = |why| {
         Err(AddressError {

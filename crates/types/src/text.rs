@@ -44,7 +44,8 @@ fn escape_remaining(c: char) -> impl Iterator<Item = char> {
     escaped.into_iter().flatten().chain(same)
 }
 
-/// Escapes control and invisible characters in JSON. They occur only inside strings, so the value does not change.
+/// Escapes control and invisible characters in JSON. They occur only inside strings, so the value does not
+/// change.
 pub fn json_safe(json: &str) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {

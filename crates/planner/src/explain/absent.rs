@@ -27,7 +27,6 @@ pub(super) fn absent(context: &Context<'_>, work: Work) -> Vec<String> {
     vec![format!("There is no such assignment: {why}.")]
 }
 
-/// Explains why a segment is not assigned to a query node.
 fn why_not_loaded(
     context: &Context<'_>,
     collection: CollectionId,
@@ -146,7 +145,6 @@ pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
     }
 }
 
-/// Explains why there is no task to build an index for a segment.
 fn why_not_built(
     context: &Context<'_>,
     collection: CollectionId,

@@ -5,7 +5,6 @@ use quorate_machine::{Holding, WorkerId, WorkerKind};
 use crate::context::Context;
 use crate::selection::Obstacle;
 
-/// The most names in a list.
 const NAMED_MAX: usize = 3;
 
 /// A worker's kind and name, or its id if it is gone.
@@ -25,7 +24,6 @@ pub(super) fn with_article(kind: WorkerKind) -> String {
     format!("{article} {kind}")
 }
 
-/// Capitalizes the first letter.
 pub(super) fn capitalize(sentence: &str) -> String {
     let mut rest = sentence.chars();
     let first = rest.next().map(|first| first.to_ascii_uppercase());
@@ -56,7 +54,6 @@ pub(super) fn moved_here(ms: u64) -> String {
     format!("It stays there for another {minutes} min because it was moved there manually.")
 }
 
-/// Describes an assignment's failures.
 pub(super) fn failed(holding: &Holding) -> String {
     let times = match holding.failures {
         1 => "once".to_owned(),

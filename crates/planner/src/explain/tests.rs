@@ -156,7 +156,6 @@ fn a_manual_move_is_explained() {
     );
 }
 
-/// Reports that the worker failed to take an assignment.
 fn fail(world: &mut World, worker: &str, work: Work) {
     let session = world.session(world.ids[worker]);
     let why = "no room".to_owned();

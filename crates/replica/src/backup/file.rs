@@ -51,10 +51,8 @@ pub struct BackupContents {
     pub crc: u32,
 }
 
-/// Reads and verifies a whole backup. Blocks the calling thread, and needs as much memory as the state.
-///
-/// # Errors
-/// [`BackupError`] if the file cannot be restored. Its chain of causes fits on one line.
+/// Reads and verifies a whole backup. Blocks the calling thread, and needs as much memory as the state. Fails
+/// with [`BackupError`] if the file cannot be restored. Its chain of causes fits on one line.
 pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
     read(path).map(|(contents, _)| contents)
 }
@@ -84,13 +82,12 @@ pub(super) fn read(path: &Path) -> Result<(BackupContents, Image), BackupError> 
         return Err(no_backup("its log index or term is implausibly large"));
     }
     let membership = &file.meta().membership;
-    let members = match membership.is_empty() {
-        true => Vec::new(),
-        false => {
-            let read = Membership::open(membership);
-            read.map_err(|_| no_backup("its member list cannot be read"))?
-                .members
-        }
+    let members = if membership.is_empty() {
+        Vec::new()
+    } else {
+        let read = Membership::open(membership);
+        read.map_err(|_| no_backup("its member list cannot be read"))?
+            .members
     };
     let contents = BackupContents {
         format: file.format(),

@@ -17,9 +17,6 @@ pub struct LoadedBackup {
 
 impl LoadedBackup {
     /// Reads and verifies a backup. Blocks the calling thread.
-    ///
-    /// # Errors
-    /// [`BackupError`] if the file cannot be restored.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let (contents, image) = file::read(path)?;
         Ok(Self { contents, image })

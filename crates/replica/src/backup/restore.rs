@@ -22,8 +22,7 @@ use super::error::BackupError;
 use super::file::BackupContents;
 use super::loaded::LoadedBackup;
 use super::plan::{Plan, plan};
-use crate::base::config::{MemberConfig, ReplicaConfig, SnapshotEvery};
-use crate::base::profile::Profile;
+use crate::base::config::{MemberConfig, ReplicaConfig};
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,10 +38,7 @@ pub struct Restored {
 /// Creates the data directory of replica `name`, in a new cluster of `listed`, from the backup at `path`.
 ///
 /// Run it once for each replica with the same file, list and token, then start all replicas with that list.
-/// Parts of it block the calling thread.
-///
-/// # Errors
-/// [`BackupError`]. The data directory is left unchanged.
+/// Parts of it block the calling thread. An error leaves the data directory unchanged.
 pub async fn restore(
     path: &Path,
     data_dir: &Path,
@@ -56,10 +52,7 @@ pub async fn restore(
 }
 
 impl LoadedBackup {
-    /// Like [`restore`], for a backup that is in memory.
-    ///
-    /// # Errors
-    /// [`BackupError`]. The data directory is left unchanged.
+    /// Like [`restore`], for a backup that is in memory. An error leaves the data directory unchanged.
     pub async fn restore(
         &self,
         data_dir: &Path,
@@ -92,20 +85,7 @@ impl LoadedBackup {
 
 /// Validates and sorts the list, as a starting replica does.
 fn checked(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<MemberConfig>, BackupError> {
-    let config = ReplicaConfig {
-        etcd_membership: false,
-        peers_dns: None,
-        joins: false,
-        name: name.clone(),
-        listed: listed.to_vec(),
-        profile: Profile::default(),
-        snapshot: SnapshotEvery::default(),
-        session_grace: std::time::Duration::ZERO,
-        compaction: None,
-        orphan_grace: None,
-        kv_quota_bytes: u64::MAX,
-        version: String::new(),
-    };
+    let config = ReplicaConfig::new(name.clone(), listed.to_vec());
     Ok(config.checked()?.listed)
 }
 
@@ -134,7 +114,6 @@ async fn fill(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> 
     Ok(())
 }
 
-/// Waits until a write is durable.
 pub(crate) async fn durable(write: impl FnOnce(quorate_store::Done)) -> Result<(), StoreError> {
     let (sender, receiver) = oneshot::channel();
     // The send fails only if the caller was cancelled.

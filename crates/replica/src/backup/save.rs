@@ -32,7 +32,6 @@ pub struct Backup {
     encoded: Vec<u8>,
 }
 
-/// The position of an applied entry.
 async fn position(store: &dyn Store, index: Index) -> Result<Option<Position>, Unavailable> {
     let entries = store.read(index.0, index.0 + 1, 1).await;
     let entries = entries.map_err(|_| Unavailable::Stopped)?;
@@ -50,9 +49,9 @@ fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
     let memberships = store.facts().memberships;
     let in_force = memberships
         .into_iter()
-        .rfind(|fact| fact.position.index <= last.index);
+        .rfind(|record| record.position.index <= last.index);
     let (membership_position, membership) = match (in_force, store.snapshot()) {
-        (Some(fact), _) => (Some(fact.position), fact.membership),
+        (Some(record), _) => (Some(record.position), record.membership),
         (None, Some(snapshot)) => (snapshot.meta.membership_position, snapshot.meta.membership),
         (None, None) => (None, Bytes::new()),
     };

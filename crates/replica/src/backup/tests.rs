@@ -40,7 +40,6 @@ fn header(last: Option<Position>) -> SnapshotMeta {
     }
 }
 
-/// A good backup.
 fn backup() -> Vec<u8> {
     let backup = Backup::new(ClusterId(7), "1.2.3", header(Some(at(9))), image(9));
     backup.flatten().collect()

@@ -150,18 +150,30 @@ pub enum ConfigError {
 }
 
 impl ReplicaConfig {
+    /// A founding member with no session grace, compaction or quota.
+    pub fn new(name: MemberName, listed: Vec<MemberConfig>) -> Self {
+        Self {
+            name,
+            listed,
+            joins: false,
+            etcd_membership: false,
+            peers_dns: None,
+            profile: Profile::default(),
+            snapshot: SnapshotEvery::default(),
+            session_grace: Duration::ZERO,
+            compaction: None,
+            orphan_grace: None,
+            kv_quota_bytes: u64::MAX,
+            version: String::new(),
+        }
+    }
+
     /// Validates the list and sorts it by name, which is the order of node ids.
-    ///
-    /// # Errors
-    /// [`ConfigError`] says what to change.
     pub fn checked(self) -> Result<Self, ConfigError> {
         self.check(false)
     }
 
     /// Like [`Self::checked`], but the client addresses of other replicas may be empty.
-    ///
-    /// # Errors
-    /// [`ConfigError`] says what to change.
     pub fn checked_for_start(self) -> Result<Self, ConfigError> {
         self.check(true)
     }
@@ -220,20 +232,7 @@ mod tests {
     }
 
     fn config(me: &str, group: &[&str]) -> ReplicaConfig {
-        ReplicaConfig {
-            name: name(me),
-            listed: group.iter().map(|replica| listed(replica)).collect(),
-            joins: false,
-            etcd_membership: false,
-            peers_dns: None,
-            profile: Profile::Zone,
-            snapshot: SnapshotEvery::default(),
-            session_grace: Duration::from_secs(1),
-            compaction: None,
-            orphan_grace: None,
-            kv_quota_bytes: u64::MAX,
-            version: String::new(),
-        }
+        ReplicaConfig::new(name(me), group.iter().map(|replica| listed(replica)).collect())
     }
 
     #[test]

@@ -89,7 +89,6 @@ impl Faults {
         self.0.borrow().is_some()
     }
 
-    /// Subscribes to the first fault.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Fault>>> {
         self.0.subscribe()
     }

@@ -31,7 +31,6 @@ pub(crate) struct Metrics {
 /// etcd's default for `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
 
-/// Counters of applied entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ApplyCounters {
     puts: Counter,
@@ -58,7 +57,6 @@ pub(crate) struct PlanningMetrics {
 }
 
 impl PlanningMetrics {
-    /// Records one planner run and the number of assignments that it moved.
     pub(crate) fn planned(&self, took: Duration, moves: usize) {
         self.seconds.observe(took.as_secs_f64());
         self.moves.inc_by(moves as u64);

@@ -65,7 +65,6 @@ impl Timing {
             .min(self.election_min)
     }
 
-    /// The interval at which a follower probes the leader.
     pub(crate) fn probe_interval(&self) -> Duration {
         self.suspicion_min() / 5
     }

@@ -21,7 +21,6 @@ impl TaskGroup {
         self.tasks.spawn(task);
     }
 
-    /// The token that tells the tasks to stop.
     pub(crate) fn stop(&self) -> CancellationToken {
         self.stop.clone()
     }

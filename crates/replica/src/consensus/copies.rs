@@ -10,7 +10,6 @@ use super::transport::identify::MemberRecord;
 use super::transport::wire;
 
 impl Consensus {
-    /// What this replica knows of each of these members.
     pub(crate) fn member_records(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<MemberRecord> {
         record_stored_indexes(&self.raft, &self.peer_table);
         let record = |node| MemberRecord {

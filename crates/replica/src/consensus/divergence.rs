@@ -22,7 +22,6 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// A peer that does not respond in time is not counted.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of a comparison.
 #[derive(Debug, PartialEq, Eq)]
 enum Comparison {
     Agreed,
@@ -46,7 +45,6 @@ fn evaluate(ours: Digest, others: &[Digest], members: usize) -> Comparison {
     }
 }
 
-/// Compares until `stop`.
 pub(crate) async fn compare(
     me: NodeId,
     digests: Arc<Digests>,

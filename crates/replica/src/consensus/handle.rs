@@ -19,7 +19,7 @@ use super::liveness::peer_table::PeerTable;
 use super::membership::MemberError;
 use super::membership::copy_check::CopyCheck;
 use super::membership::plan::View;
-use super::raft::instance::{Raft, decided, effective};
+use super::raft::instance::{Raft, committed_members, effective};
 use super::raft::membership::is_majority;
 use super::raft::types::{LogId, TypeConfig, Vote, leader_term_of, position};
 use super::raft::workarounds::disk_waits::DiskWaits;
@@ -31,7 +31,6 @@ use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Role;
 use crate::state::digests::Digests;
 
-/// One change of the membership.
 pub(crate) type MembershipEdit = openraft::ChangeMembers<NodeId, Member>;
 
 /// A running Raft member. Cheap to clone.
@@ -70,7 +69,6 @@ pub(crate) enum Unconfirmed {
     Stopped,
 }
 
-/// The indexes of the log and its replication.
 pub(crate) struct LogProgress {
     pub(crate) purged: Option<Index>,
     pub(crate) snapshot: Option<Index>,
@@ -80,11 +78,9 @@ pub(crate) struct LogProgress {
     pub(crate) matched: BTreeMap<NodeId, Index>,
 }
 
-/// The latest membership in the log.
 pub(crate) struct LatestMembers {
     /// Each member, and whether it is a voter.
     pub(crate) members: Vec<(Member, bool)>,
-    /// The index of its entry.
     pub(crate) index: u64,
     pub(crate) is_committed: bool,
 }
@@ -151,7 +147,6 @@ impl Consensus {
 
 /// Membership.
 impl Consensus {
-    /// The member with this id in the latest membership.
     pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -175,7 +170,7 @@ impl Consensus {
 
     /// The committed members, and whether each is a voter. `None` if Raft has stopped.
     pub(crate) async fn committed_members(&self) -> Option<Vec<(Member, bool)>> {
-        decided(&self.raft).await.ok()
+        committed_members(&self.raft).await.ok()
     }
 
     /// Whether the latest membership is a joint configuration.
@@ -183,7 +178,6 @@ impl Consensus {
         effective(&self.raft).get_joint_config().len() > 1
     }
 
-    /// What a leader needs to plan a membership change.
     pub(crate) fn membership_view(&self) -> View {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();

@@ -71,9 +71,9 @@ impl LeadershipTask {
                 let leads = server.state == ServerState::Leader && !*self.isolated.borrow_and_update();
                 let is_me = leads && alive.is_some_and(|leader_term| leader_term.leader == self.me);
                 let presumed = || {
-                    let (handed_over, died) = (self.observed.transfer_by(self.me), self.observed.failed());
+                    let (transferred, died) = (self.observed.transfer_by(self.me), self.observed.failed());
                     // The vote outlasts a candidate that crashes before it leads.
-                    presumed_leader(self.me, &server.vote, membership, handed_over, died)
+                    presumed_leader(self.me, &server.vote, membership, transferred, died)
                         .filter(|candidate| self.observed.is_linked(candidate.leader))
                 };
                 (
@@ -104,12 +104,11 @@ impl LeadershipTask {
                 leader: leader.node,
             });
             // Record the change before publishing the leader, because a waiter may read it at once.
-            let change = match settled > known {
-                true => {
-                    let took = leaderless_since.map(|since| since.elapsed()).unwrap_or_default();
-                    self.record_change(std::mem::replace(&mut known, settled), settled, took)
-                }
-                false => None,
+            let change = if settled > known {
+                let took = leaderless_since.map(|since| since.elapsed()).unwrap_or_default();
+                self.record_change(std::mem::replace(&mut known, settled), settled, took)
+            } else {
+                None
             };
             self.leadership
                 .send_if_modified(|old| std::mem::replace(old, now.clone()) != now);
@@ -175,7 +174,6 @@ impl LeadershipTask {
         Some(change)
     }
 
-    /// Counts and logs a leader change.
     fn log_change(&self, change: &LeaderChange) {
         self.metrics.leader_changed(change.reason);
         tracing::info!(
@@ -206,18 +204,18 @@ impl LeadershipTask {
 ///
 /// With up to three voters, a candidate and one other voter are a majority. Clients can then be redirected a
 /// round trip before the new leader is heard, and it holds their requests until it serves. This applies only
-/// after this replica's own transfer to the candidate (`handed_over`), or after a leader has failed (`died`).
+/// after this replica's own transfer to the candidate (`transferred`), or after a leader has failed (`died`).
 /// Otherwise there may be several candidates.
 fn presumed_leader(
     me: NodeId,
     vote: &Vote,
     membership: &Membership,
-    handed_over: Option<(LeaderTerm, NodeId)>,
+    transferred: Option<(LeaderTerm, NodeId)>,
     died: Option<LeaderTerm>,
 ) -> Option<LeaderTerm> {
     let candidate = LeaderTerm::of(&vote.leader_id);
     let is_transfer_target =
-        handed_over.is_some_and(|(from, to)| candidate.leader == to && candidate.term > from.term);
+        transferred.is_some_and(|(from, to)| candidate.leader == to && candidate.term > from.term);
     let follows_a_crash =
         died.is_some_and(|dead| candidate.leader != dead.leader && candidate.term > dead.term);
     let [voters] = &membership.get_joint_config()[..] else {

@@ -162,7 +162,6 @@ impl Setup<'_> {
         Ok(consensus)
     }
 
-    /// Starts the tasks that track the leader and replace it.
     fn start_failover(
         &self,
         consensus: &Consensus,

@@ -53,10 +53,8 @@ pub enum ForkError {
 impl Recovery {
     /// Prepares this copy for the new cluster of the `listed` replicas, which gets the data of the copy named
     /// `source`. Call it on every copy with the same arguments. It uses no network, and parts of it block the
-    /// calling thread.
-    ///
-    /// # Errors
-    /// [`ForkError`] if the arguments do not fit the directory, or the directory cannot be written.
+    /// calling thread. Fails with [`ForkError`] if the arguments do not fit the directory, or the directory
+    /// cannot be written.
     pub async fn fork(self, listed: &[MemberConfig], source: &MemberName) -> Result<Forked, ForkError> {
         let own = check(&self.identity.name, listed, source, &self.members)?;
         if own.name != *source {

@@ -32,7 +32,7 @@ use crate::services::{LeaderServices, compaction};
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchHub;
 
-/// Every task that this starts ends with `inner.work`.
+/// Every task that this starts ends with `inner.background_tasks`.
 pub(super) fn assemble(
     identity: Directory,
     boot: BootId,
@@ -41,7 +41,7 @@ pub(super) fn assemble(
     inner: &Shared,
     clock: &Arc<dyn Clock>,
 ) -> Group {
-    let (me, peers, work) = (consensus.me, &consensus.peers, &inner.work);
+    let (me, peers, work) = (consensus.me, &consensus.peers, &inner.background_tasks);
     let (leadership, members) = (inner.leadership.subscribe(), inner.members.subscribe());
     let stop = || work.stop();
 

@@ -8,17 +8,11 @@ use crate::base::unavailable::Unavailable;
 
 impl Replica {
     /// Takes a backup on the leader. It includes every write acknowledged before this call.
-    ///
-    /// # Errors
-    /// Same as [`Replica::read`].
     pub async fn backup(&self, deadline: Instant) -> Result<Backup, Unavailable> {
         self.take_backup(false, deadline).await
     }
 
     /// Like [`Replica::backup`], but on any replica: a follower first gets a read index from the leader.
-    ///
-    /// # Errors
-    /// Same as [`Replica::read_anywhere`].
     pub async fn backup_anywhere(&self, deadline: Instant) -> Result<Backup, Unavailable> {
         self.take_backup(true, deadline).await
     }

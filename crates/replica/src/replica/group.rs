@@ -25,7 +25,6 @@ use crate::state::watch::WatchHub;
 /// A replica that is further behind than this many entries is not ready.
 const READY_LAG_MAX: u64 = 5_000;
 
-/// The handles of all layers of one Raft group member.
 pub(crate) struct Group {
     pub(crate) identity: Directory,
     pub(crate) store: Arc<dyn Store>,

@@ -46,7 +46,7 @@ use crate::state::quota::KvSpace;
 use crate::state::watch::Watcher;
 
 /// How long a stopping leader tries to transfer leadership before it stops anyway.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stopping leader keeps running as a follower for this long after its successor's first commit. Clients
 /// are moving over then, their writes need a majority, and an exiting process takes CPU and disk from its
 /// neighbours. On two cores, the p90 of the clients' gap was 15 ms with this delay and 18 to 23 ms without
@@ -88,9 +88,9 @@ impl Replica {
         listeners: Listeners,
         mut surroundings: NetworkAndClock,
     ) -> Self {
-        let facts = store.facts();
+        let metadata = store.facts();
         let boot = BootId(entropy::random_u128());
-        let formation = Formation::new(&config, facts.incarnation, facts.identity.as_ref(), boot);
+        let formation = Formation::new(&config, metadata.incarnation, metadata.identity.as_ref(), boot);
         let others = config.listed.iter().filter(|listed| listed.name != config.name);
         let others = others.map(|listed| listed.liveness_address.as_str());
         let round_trip = farthest(&*surroundings.network, others).await;
@@ -110,7 +110,7 @@ impl Replica {
             auth_warnings: OnceLock::new(),
             kv_watch_counter: OnceLock::new(),
             stopping: watch::Sender::new(false),
-            work: TaskGroup::default(),
+            background_tasks: TaskGroup::default(),
             liveness: TaskGroup::default(),
             stopped: Mutex::new(false),
             config,
@@ -131,12 +131,12 @@ impl Replica {
             reporter: inner.reporter.clone(),
         };
         inner
-            .work
-            .spawn(port::serve(service, listeners.peer, &inner.work));
-        inner.work.spawn(watch_store(
+            .background_tasks
+            .spawn(port::serve(service, listeners.peer, &inner.background_tasks));
+        inner.background_tasks.spawn(watch_store(
             Arc::clone(&inner.store),
             inner.faults.clone(),
-            inner.work.stop(),
+            inner.background_tasks.stop(),
         ));
         let start = Start {
             inner: Arc::clone(&inner),
@@ -144,8 +144,8 @@ impl Replica {
             boot,
             identity,
         };
-        let stop = inner.work.stop();
-        inner.work.spawn(async move {
+        let stop = inner.background_tasks.stop();
+        inner.background_tasks.spawn(async move {
             tokio::select! {
                 () = start.run() => {}
                 () = stop.cancelled() => {}
@@ -163,11 +163,8 @@ impl Replica {
     }
 
     /// Proposes a command on the leader and waits for its outcome, until `deadline`. A command with a request
-    /// id is executed at most once.
-    ///
-    /// # Errors
-    /// [`Unavailable`], which tells whether the command may have been executed. A command that the state
-    /// machine rejects is not an error here: the rejection is its outcome.
+    /// id is executed at most once. Fails with [`Unavailable`], which tells whether the command may have been
+    /// executed. A command that the state machine rejects is not an error here: the rejection is its outcome.
     pub async fn propose(
         &self,
         command: &Command,
@@ -184,10 +181,7 @@ impl Replica {
     }
 
     /// Linearizable read on the leader: returns a state that includes every write acknowledged before this
-    /// call.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if this replica is not the leader or cannot confirm that it is.
+    /// call. Fails with [`Unavailable`] if this replica is not the leader or cannot confirm that it is.
     pub async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
         let group = self.group()?;
         quorate_types::sabotage!(NoReadBarrier => return Ok(group.applied_state.image()););
@@ -197,12 +191,10 @@ impl Replica {
 
     /// Proposes a command from any replica, forwarding it to the leader, and waits until its outcome is
     /// visible on this replica. Returns the outcome and the command's log index. The command is executed at
-    /// most once, even across a leader change. If there is no leader, waits for one until `deadline`.
-    ///
-    /// # Errors
-    /// [`Unavailable`], which tells whether the command may have been executed. There is no request id to
-    /// retry with, so after an unknown outcome, read the state to find out. A rejection by the state machine
-    /// is an outcome, not an error.
+    /// most once, even across a leader change. If there is no leader, waits for one until `deadline`. Fails
+    /// with [`Unavailable`], which tells whether the command may have been executed. There is no request id
+    /// to retry with, so after an unknown outcome, read the state to find out. A rejection by the state
+    /// machine is an outcome, not an error.
     pub async fn propose_anywhere(
         &self,
         command: Command,
@@ -220,9 +212,6 @@ impl Replica {
 
     /// Like [`Self::propose_anywhere`], but a large result of an etcd transaction comes without its rows. The
     /// caller builds them with [`Image::complete`] when it has the memory.
-    ///
-    /// # Errors
-    /// As [`Self::propose_anywhere`].
     pub async fn propose_anywhere_bounded(
         &self,
         command: Command,
@@ -233,9 +222,6 @@ impl Replica {
 
     /// Like [`Self::propose_anywhere_bounded`], under the request id of a proxy, which may send the command
     /// to several replicas. The id's client is registered on first use.
-    ///
-    /// # Errors
-    /// As [`Self::propose_anywhere`].
     #[doc(hidden)]
     pub fn propose_proxied<'a>(
         &'a self,
@@ -252,10 +238,8 @@ impl Replica {
     }
 
     /// Linearizable read on any replica: returns a state that includes every write acknowledged before this
-    /// call. If there is no leader, waits for one until `deadline`.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if the read cannot be confirmed in time.
+    /// call. If there is no leader, waits for one until `deadline`. Fails with [`Unavailable`] if the read
+    /// cannot be confirmed in time.
     pub async fn read_anywhere(&self, deadline: Instant) -> Result<Image, Unavailable> {
         self.group()?.forwarder.read(deadline).await
     }
@@ -275,10 +259,7 @@ impl Replica {
     }
 
     /// Renews an etcd lease from any replica. Returns `None` if the lease does not exist. If there is no
-    /// leader, waits for one until `deadline`.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. It is safe to retry.
+    /// leader, waits for one until `deadline`. Safe to retry after an error.
     pub async fn renew_kv_lease(
         &self,
         lease: i64,
@@ -288,10 +269,8 @@ impl Replica {
     }
 
     /// Like [`Self::renew_kv_lease`], but records which client connection renewed the lease. `connection` is
-    /// a random id that is unique to the connection, or 0 if unknown. [`Self::report_holder_event`] uses the same id.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. It is safe to retry.
+    /// a random id that is unique to the connection, or 0 if unknown. [`Self::report_holder_event`] uses the
+    /// same id. Safe to retry after an error.
     pub async fn renew_kv_lease_by(
         &self,
         connection: u64,
@@ -303,18 +282,19 @@ impl Replica {
             connection,
             action: LeaseAction::Renew,
         };
-        self.group()?.leases.ask(request, deadline).await
+        self.group()?.leases.call(request, deadline).await
     }
 
     /// Reports an event on a lease holder's connection to the leader. If there is no leader, waits for one
     /// until `deadline`. The report is not replicated, so send it again after a leader change if it still
-    /// matters.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. It is safe to retry.
-    pub async fn report_holder_event(&self, news: HolderEvent, deadline: Instant) -> Result<(), Unavailable> {
-        let request = news.into_request();
-        self.group()?.leases.ask(request, deadline).await?;
+    /// matters. Safe to retry after an error.
+    pub async fn report_holder_event(
+        &self,
+        event: HolderEvent,
+        deadline: Instant,
+    ) -> Result<(), Unavailable> {
+        let request = event.into_request();
+        self.group()?.leases.call(request, deadline).await?;
         Ok(())
     }
 
@@ -325,10 +305,7 @@ impl Replica {
     }
 
     /// Returns the remaining TTL of an etcd lease according to the leader, or `None` if the lease does not
-    /// exist.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if the leader does not respond in time.
+    /// exist. Fails with [`Unavailable`] if the leader does not respond in time.
     pub async fn kv_lease_time(
         &self,
         lease: i64,
@@ -339,21 +316,17 @@ impl Replica {
             connection: 0,
             action: LeaseAction::TimeToLive,
         };
-        self.group()?.leases.ask(request, deadline).await
+        self.group()?.leases.call(request, deadline).await
     }
 
     /// Confirms with a majority that this replica was the leader at some point after this call began, and
-    /// returns the term.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if this replica is not the leader, or no majority responded before `deadline`.
+    /// returns the term. Fails with [`Unavailable`] if this replica is not the leader, or no majority
+    /// responded before `deadline`.
     pub async fn confirm_leadership(&self, deadline: Instant) -> Result<Term, Unavailable> {
         Ok(self.group()?.barrier.pass(deadline).await?.term)
     }
 
-    /// Returns this replica's local state, which may be stale, without contacting the leader.
-    ///
-    /// # Errors
+    /// Returns this replica's local state, which may be stale, without contacting the leader. Fails with
     /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
     pub fn read_stale(&self) -> Result<Stale, Unavailable> {
         Ok(Stale {
@@ -363,18 +336,13 @@ impl Replica {
     }
 
     /// Like [`Self::read_stale`], but cheaper, because it does not determine the age of the state.
-    ///
-    /// # Errors
-    /// Same as [`Self::read_stale`].
     pub fn stale_image(&self) -> Result<Image, Unavailable> {
         Ok(self.group()?.applied_state.image())
     }
 
     /// Returns the current time as the planner sees it: the later of the wall clock and the log time of
-    /// `image`. Log time alone does not advance while nothing is written.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if this replica is not part of a cluster.
+    /// `image`. Log time alone does not advance while nothing is written. Fails with [`Unavailable`] if this
+    /// replica is not part of a cluster.
     pub fn planning_time(&self, image: &Image) -> Result<LogTime, Unavailable> {
         let now_ms = self.group()?.proposer.now_ms();
         Ok(LogTime(now_ms.max(image.log_time().0)))
@@ -388,10 +356,8 @@ impl Replica {
             .is_ok_and(|group| group.applied_state.kv_auth_is_on())
     }
 
-    /// Watches metadata changes, starting at revision `from`.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if the replica is not part of a cluster, or has too many watchers.
+    /// Watches metadata changes, starting at revision `from`. Fails with [`Unavailable`] if the replica is
+    /// not part of a cluster, or has too many watchers.
     pub fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
         self.group()?.hub.watch(from)
     }
@@ -460,18 +426,14 @@ impl Replica {
         self.inner.members.borrow().iter().filter_map(locate).collect()
     }
 
-    /// Returns the handle for worker sessions.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
+    /// Returns the handle for worker sessions. Fails with [`Unavailable`] if the replica is not part of a
+    /// cluster yet, or a fault has stopped it.
     pub fn sessions(&self) -> Result<Sessions, Unavailable> {
         Ok(self.group()?.sessions.clone())
     }
 
-    /// Returns the handle for role elections.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
+    /// Returns the handle for role elections. Fails with [`Unavailable`] if the replica is not part of a
+    /// cluster yet, or a fault has stopped it.
     pub fn roles(&self) -> Result<Roles, Unavailable> {
         Ok(self.group()?.roles.clone())
     }
@@ -479,10 +441,7 @@ impl Replica {
     /// Allocates timestamps. For each count (1 to
     /// [`TIMESTAMPS_PER_REQUEST_MAX`](quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX)), returns the first
     /// of that many consecutive timestamps. They are greater than every timestamp that any leader issued
-    /// before this call.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. It is safe to retry. [`NoTimestamps`] is returned in the inner result.
+    /// before this call. Safe to retry after an error. [`NoTimestamps`] is returned in the inner result.
     pub async fn take_timestamps(
         &self,
         counts: &[u32],
@@ -492,19 +451,15 @@ impl Replica {
     }
 
     /// Allocates `count` (1 to [`IDS_PER_REQUEST_MAX`](quorate_types::limits::IDS_PER_REQUEST_MAX))
-    /// consecutive ids and returns the first. No id is ever allocated twice.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. It is safe to retry. A rejection is returned in the inner result.
+    /// consecutive ids and returns the first. No id is ever allocated twice. Safe to retry after an error. A
+    /// rejection is returned in the inner result.
     pub async fn take_ids(&self, count: u64, deadline: Instant) -> Result<Result<u64, Refusal>, Unavailable> {
         self.group()?.ids.take(count, deadline).await
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica is the
-    /// leader.
-    ///
-    /// # Errors
-    /// [`TransferError`] if the transfer cannot start or does not finish before `deadline`.
+    /// leader. Fails with [`TransferError`] if the transfer cannot start or does not finish before
+    /// `deadline`.
     pub async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
@@ -514,11 +469,9 @@ impl Replica {
         group.consensus.transfers.transfer_leadership(to, deadline).await
     }
 
-    /// Changes the membership in one joint-consensus change on the leader, and waits until it is committed.
-    ///
-    /// # Errors
-    /// [`MemberError`]. A leader that is asked to remove itself transfers leadership and returns
-    /// [`MemberError::NotLeader`]; retry on the new leader.
+    /// Changes the membership in one joint-consensus change on the leader, and waits until it is committed. A
+    /// leader that is asked to remove itself transfers leadership and returns [`MemberError::NotLeader`];
+    /// retry on the new leader.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
         let group = self.group().map_err(|_| MemberError::NotLeader)?;
         group.members.change(change).await
@@ -526,10 +479,7 @@ impl Replica {
 
     /// Changes the membership from any replica, in one joint-consensus change, and waits until it is
     /// committed. Returns the resulting members, each with whether it is a voter. If there is no leader,
-    /// waits for one until `deadline`.
-    ///
-    /// # Errors
-    /// [`MemberError`]. The change is idempotent, so it is safe to retry.
+    /// waits for one until `deadline`. The change is idempotent, so it is safe to retry.
     pub async fn change_members_anywhere(
         &self,
         change: &MemberChange,
@@ -540,10 +490,8 @@ impl Replica {
     }
 
     /// Returns the committed members as this replica knows them, each with whether it is a voter. After
-    /// [`Self::read_anywhere`], the list is at least as recent as that read.
-    ///
-    /// # Errors
-    /// [`Unavailable`] if the replica is not part of a cluster yet, or has stopped.
+    /// [`Self::read_anywhere`], the list is at least as recent as that read. Fails with [`Unavailable`] if
+    /// the replica is not part of a cluster yet, or has stopped.
     pub async fn committed_members(&self) -> Result<Vec<(Member, bool)>, Unavailable> {
         let members = self.group()?.consensus.committed_members().await;
         members.ok_or(Unavailable::Stopped)
@@ -562,19 +510,13 @@ impl Replica {
         self.inner.formation.waiting()
     }
 
-    /// Waits until the replica is ready to serve clients.
-    ///
-    /// # Errors
-    /// The fault that stopped the replica.
+    /// Waits until the replica is ready to serve clients. Fails with the fault that stopped the replica.
     pub async fn ready(&self) -> Result<(), Arc<Fault>> {
         self.wait_until(Self::is_ready).await
     }
 
     /// Like [`Self::ready`], but also returns on a learner that has caught up and waits for an operator to
-    /// promote it.
-    ///
-    /// # Errors
-    /// The fault that stopped the replica.
+    /// promote it. Fails with the fault that stopped the replica.
     pub async fn started(&self) -> Result<(), Arc<Fault>> {
         self.wait_until(|replica| replica.is_ready() || replica.awaits_promotion())
             .await
@@ -605,7 +547,7 @@ impl Replica {
     /// left.
     pub async fn prepare_stop(&self) {
         self.inner.stopping.send_replace(true);
-        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
         // Once more if the successor is lost as well and leadership comes back.
         while self.inner.leadership.borrow().is_me && Instant::now() < deadline {
             match self.transfer_leadership(None, deadline).await {
@@ -643,7 +585,7 @@ impl Replica {
         if let Some(group) = self.inner.formation.group() {
             group.consensus.shutdown().await;
         }
-        self.inner.work.end().await;
+        self.inner.background_tasks.end().await;
         self.inner.store.close().await;
         self.inner.liveness.end().await;
         *stopped = true;
@@ -669,7 +611,6 @@ impl Replica {
     }
 }
 
-/// Raises the store's first fault.
 async fn watch_store(store: Arc<dyn Store>, faults: Faults, stop: CancellationToken) {
     let mut fault = store.fault();
     tokio::select! {

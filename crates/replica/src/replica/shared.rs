@@ -18,7 +18,6 @@ use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::requests::read_index::contact::LeaderContact;
 
-/// What all clones of a [`crate::Replica`] share.
 pub(crate) struct Shared {
     pub(crate) config: ReplicaConfig,
     pub(crate) timing: Timing,
@@ -35,12 +34,11 @@ pub(crate) struct Shared {
     pub(crate) reporter: Reporter,
     /// Shown in the status while authentication is on.
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
-    /// Counts the etcd watches on this replica, for the metrics.
     pub(crate) kv_watch_counter: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// True once the replica is about to stop, and so is no longer ready.
     pub(crate) stopping: watch::Sender<bool>,
     /// All tasks except the liveness listener.
-    pub(crate) work: TaskGroup,
+    pub(crate) background_tasks: TaskGroup,
     /// The liveness listener, which outlives everything.
     pub(crate) liveness: TaskGroup,
     pub(crate) stopped: Mutex<bool>,

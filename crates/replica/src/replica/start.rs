@@ -62,8 +62,8 @@ impl Start {
             Arc::clone(&self.inner.formation),
             Arc::clone(&self.surroundings.network),
         );
-        let (faults, stop) = (self.inner.faults.clone(), self.inner.work.stop());
-        self.inner.work.spawn(async move {
+        let (faults, stop) = (self.inner.faults.clone(), self.inner.background_tasks.stop());
+        self.inner.background_tasks.spawn(async move {
             tokio::select! {
                 Some(fault) = formation.check_peers_cluster(identity.cluster, &network) => faults.raise(fault),
                 () = stop.cancelled() => {}
@@ -117,7 +117,7 @@ impl Start {
             peer_table: &inner.peer_table,
             metrics: &inner.metrics,
             faults: &inner.faults,
-            tasks: &inner.work,
+            tasks: &inner.background_tasks,
             stopping: inner.stopping.subscribe(),
             leadership: &inner.leadership,
             members: &inner.members,

@@ -17,7 +17,6 @@ use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::convert::required;
 use crate::consensus::transport::wire;
 
-/// The limit on proposals in one message.
 pub(crate) const PROPOSALS_PER_MESSAGE_MAX: usize = 1_024;
 /// A larger result is omitted. The limit leaves space for the envelope in a peer message.
 const RESULT_BYTES_MAX: usize = APPEND_BYTES_MAX;
@@ -31,7 +30,6 @@ pub(crate) struct Proposal {
     pub(crate) timeout: Duration,
 }
 
-/// The result of a proposal that the leader has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Proposed {
     pub(crate) index: Index,
@@ -39,7 +37,6 @@ pub(crate) struct Proposed {
     pub(crate) outcome: Option<Outcome>,
 }
 
-/// A proposal's position in its stream, and its result.
 pub(crate) type IndexedResult = (usize, Result<Proposed, Unavailable>);
 
 pub(crate) fn to_timeout_ms(timeout: Duration) -> u32 {
@@ -227,7 +224,7 @@ mod tests {
             node: NodeId(3),
             client_address: "c:1".to_owned(),
         };
-        let decided = |outcome| {
+        let applied = |outcome| {
             Ok(Proposed {
                 index: Index(7),
                 outcome: Some(outcome),
@@ -236,9 +233,9 @@ mod tests {
         let cases = [
             (
                 "accepted",
-                decided(Ok(Reply::IdsAllocated { first: 1, count: 2 })),
+                applied(Ok(Reply::IdsAllocated { first: 1, count: 2 })),
             ),
-            ("rejected", decided(Err(Refusal::DatabaseLimit))),
+            ("rejected", applied(Err(Refusal::DatabaseLimit))),
             (
                 "too large to send",
                 Ok(Proposed {

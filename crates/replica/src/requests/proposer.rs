@@ -155,7 +155,6 @@ impl Proposer {
     }
 }
 
-/// The task that hands proposals to Raft.
 pub(crate) struct ProposerTask {
     consensus: Consensus,
     leadership: watch::Receiver<Leadership>,

@@ -10,7 +10,6 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::peers::{Peer, Peers};
 
-/// The connections to another member.
 pub(crate) fn connection_to(node: NodeId, members: &[Member], peers: &Peers) -> Option<(NodeId, Arc<Peer>)> {
     let member = members.iter().find(|member| member.node == node)?;
     Some((node, peers.get(member).ok()?))
@@ -32,7 +31,6 @@ pub(crate) fn is_rejection(status: &Status) -> bool {
     )
 }
 
-/// The error for a request whose deadline has passed.
 pub(crate) fn deadline_error(maybe_executed: bool, leadership: &Leadership) -> Unavailable {
     match &leadership.leader {
         _ if maybe_executed => Unavailable::OutcomeUnknown,

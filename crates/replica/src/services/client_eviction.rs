@@ -9,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
 
-/// The interval between checks for idle clients.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How long the leader waits for one eviction.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -14,7 +14,6 @@ use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchHub;
 
-/// The dependencies of the leader's background jobs.
 #[derive(Clone)]
 pub(crate) struct JobContext {
     pub(crate) me: NodeId,

@@ -86,7 +86,7 @@ impl Ids {
                 ranges.current = range.start + count..range.end;
                 Ok(Ok(range.start))
             }
-            Err(refusal) => Ok(Err(refusal)),
+            Err(rejection) => Ok(Err(rejection)),
         }
     }
 }
@@ -121,16 +121,16 @@ async fn fetch(
     deadline: Instant,
 ) -> Result<Result<Range<u64>, Refusal>, Unavailable> {
     let command = Command::AllocId(AllocId { count });
-    let decided = match proposer.propose(&command, None, deadline).await {
-        Ok(decided) => decided,
+    let result = match proposer.propose(&command, None, deadline).await {
+        Ok(result) => result,
         // Whether or not the range was reserved, none of its ids was issued.
         Err(Unavailable::OutcomeUnknown) => return Err(Unavailable::TimedOut),
         Err(unavailable) => return Err(unavailable),
     };
-    match decided.outcome {
+    match result.outcome {
         Ok(Reply::IdsAllocated { first, count }) => Ok(Ok(first..first + count)),
         Ok(other) => unreachable!("an allocation returns ids, not {other:?}"),
-        Err(refusal) => Ok(Err(refusal)),
+        Err(rejection) => Ok(Err(rejection)),
     }
 }
 

@@ -27,7 +27,6 @@ use context::JobContext;
 use leases::lessor::Lessor;
 use timestamps::TimestampOracle;
 
-/// Runs the leader's background jobs.
 pub(crate) struct LeaderServices {
     pub(crate) context: JobContext,
     pub(crate) leases: Arc<Lessor>,
@@ -56,7 +55,7 @@ impl LeaderServices {
                     .await
                     .is_ok_and(|now| !is_deposed(&now))
                 {
-                    self.claim(term, &mut services, &end);
+                    self.start_term(term, &mut services, &end);
                     let _ = leadership.wait_for(is_deposed).await;
                 }
             };
@@ -64,14 +63,15 @@ impl LeaderServices {
                 () = leader_term => {}
                 () = stop.cancelled() => {}
             }
-            self.renounce(term, services, end).await;
+            self.end_term(term, services, end).await;
         }
     }
 
     /// Starts reserving timestamps before the term's first entry is applied. The reservation then commits
     /// right after that entry, and timestamp requests wait no longer than writes do.
     fn reserve(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
-        self.timestamps.claim(term, &self.context.applied_state.image());
+        self.timestamps
+            .start_term(term, &self.context.applied_state.image());
         services.spawn(timestamps::run(
             self.context.clone(),
             Arc::clone(&self.timestamps),
@@ -79,10 +79,10 @@ impl LeaderServices {
         ));
     }
 
-    fn claim(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
+    fn start_term(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
         let image = self.context.applied_state.image();
-        self.leases.claim(term, &image);
+        self.leases.start_term(term, &image);
         services.spawn(leases::lessor::run(
             self.context.clone(),
             Arc::clone(&self.leases),
@@ -101,10 +101,10 @@ impl LeaderServices {
         services.spawn(planning::run(self.context.clone(), end.clone()));
     }
 
-    async fn renounce(&self, term: Term, mut services: JoinSet<()>, end: CancellationToken) {
+    async fn end_term(&self, term: Term, mut services: JoinSet<()>, end: CancellationToken) {
         tracing::info!(term = term.0, "stopping the leader's background tasks");
-        self.leases.renounce();
-        self.timestamps.renounce();
+        self.leases.end_term();
+        self.timestamps.end_term();
         end.cancel();
         while services.join_next().await.is_some() {}
     }

@@ -80,17 +80,17 @@ async fn propose(context: &JobContext, commands: &[Command]) -> bool {
     let proposals = commands
         .iter()
         .map(|command| context.proposer.propose(command, None, deadline));
-    let mut decided = true;
+    let mut result = true;
     for outcome in join_all(proposals).await {
-        match outcome.map(|decided| decided.outcome) {
+        match outcome.map(|result| result.outcome) {
             Ok(Ok(_)) => {}
-            Ok(Err(refusal)) => tracing::warn!(%refusal, "a planner command was rejected"),
+            Ok(Err(rejection)) => tracing::warn!(refusal = %rejection, "a planner command was rejected"),
             // If it was executed after all, the next plan sees its effect.
             Err(error) => {
                 tracing::debug!(%error, "a planner command failed");
-                decided = false;
+                result = false;
             }
         }
     }
-    decided
+    result
 }

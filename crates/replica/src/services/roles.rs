@@ -41,10 +41,8 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Proposes a command of a role election on the leader. Fills in a heartbeat's cluster and uptime.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. A rejection, as for a feature level that is too low, is an outcome.
+    /// Proposes a command of a role election on the leader. Fills in a heartbeat's cluster and uptime. A
+    /// rejection, as for a feature level that is too low, is an outcome.
     pub async fn propose(&self, mut command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
         // A replica of an earlier release would stop at the entry.
         if self.applied_state.image().supports(&command).is_err() {
@@ -56,8 +54,8 @@ impl Roles {
                 return Err(Unavailable::TimedOut);
             }
             self.barrier.pass(deadline).await?;
-            if let Err(refusal) = self.applied_state.image().supports(&command) {
-                return Ok(Err(refusal));
+            if let Err(rejection) = self.applied_state.image().supports(&command) {
+                return Ok(Err(rejection));
             }
         }
         if let Command::RoleHeartbeat(heartbeat) = &mut command {
@@ -80,7 +78,6 @@ impl Roles {
         }
     }
 
-    /// Runs on every replica until `stop`.
     pub(crate) async fn run(self, leadership: watch::Receiver<Leadership>, stop: CancellationToken) {
         stop.run_until_cancelled(join(self.announce(), self.expire(leadership)))
             .await;

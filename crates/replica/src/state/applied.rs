@@ -71,10 +71,10 @@ impl Drop for Waiter<'_> {
 }
 
 /// Runs long work after moving the other tasks of this thread to another one, if the runtime has one.
-pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn blocking<T>(task: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => block_in_place(work),
-        _ => work(),
+        RuntimeFlavor::MultiThread => block_in_place(task),
+        _ => task(),
     }
 }
 
@@ -140,7 +140,6 @@ impl AppliedState {
         self
     }
 
-    /// Sets the metrics in which applied entries are counted.
     pub(crate) fn with_counters(self, counters: ApplyCounters) -> Self {
         Self { counters, ..self }
     }
@@ -265,7 +264,6 @@ impl AppliedState {
         self.index_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns an image of the published state.
     pub(crate) fn image(&self) -> Image {
         if let Some(image) = &*self.applied.cached_image.load() {
             return Image::clone(image);
@@ -287,7 +285,6 @@ impl AppliedState {
         image
     }
 
-    /// Whether etcd's authentication is on, without taking the image.
     pub(crate) fn kv_auth_is_on(&self) -> bool {
         self.applied.kv_auth_is_on.load(Ordering::Acquire)
     }
@@ -313,12 +310,10 @@ impl AppliedState {
         self.kv_leases.subscribe()
     }
 
-    /// Subscribes to the revision of the coordinator metadata.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Revision> {
         self.revision.subscribe()
     }
 
-    /// Subscribes to the revision of etcd's keyspace.
     pub(crate) fn subscribe_kv(&self) -> watch::Receiver<Revision> {
         self.kv_revision.subscribe()
     }

@@ -58,12 +58,10 @@ impl WatchHub {
         }
     }
 
-    /// The number of open watchers.
     pub(crate) fn watchers(&self) -> usize {
         self.slots.load(Ordering::Relaxed)
     }
 
-    /// A watcher that begins with the changes of revision `from`.
     pub(crate) fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
         let slot = Slot(Arc::clone(&self.slots));
         if self.slots.fetch_add(1, Ordering::Relaxed) >= WATCHERS_MAX {
@@ -100,10 +98,8 @@ impl Watcher {
         self.page.is_empty() && self.next == self.announced.borrow().next()
     }
 
-    /// Waits for the next change set. Cancel-safe: a dropped call loses nothing.
-    ///
-    /// # Errors
-    /// [`Cancelled`]; the watcher is of no further use then.
+    /// Waits for the next change set. Cancel-safe: a dropped call loses nothing. the watcher is of no further
+    /// use then.
     pub async fn next(&mut self) -> Result<Arc<ChangeSet>, Cancelled> {
         loop {
             if let Some(change_set) = self.page.pop_front() {

@@ -1,26 +1,10 @@
 //! A follower that is far behind is not ready, and resumes an interrupted snapshot transfer.
 
 use futures_util::future::join_all;
-use quorate_replica::machine::{AllocId, Command, KvOp, KvPut, KvTxn};
+use quorate_replica::machine::{AllocId, Command};
 use quorate_replica::{Readiness, SnapshotEvery};
 
-use crate::harness::{Group, soon, until};
-
-fn put(number: usize) -> Command {
-    let put = KvPut {
-        key: number.to_string().into(),
-        value: vec![7; 8 * 1_024].into(),
-        lease: 0,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
-    Command::Kv(KvTxn {
-        compares: Vec::new(),
-        success: vec![KvOp::Put(put)],
-        failure: Vec::new(),
-    })
-}
+use crate::harness::{Group, put, soon, until};
 
 #[tokio::test]
 async fn an_interrupted_snapshot_transfer_resumes() {
@@ -37,7 +21,7 @@ async fn an_interrupted_snapshot_transfer_resumes() {
         let behind = (leader + 1) % 3;
         group.crash(behind);
         for number in 0..450 {
-            group.propose(leader, put(number)).await.unwrap();
+            group.propose(leader, put(number, 8 * 1_024)).await.unwrap();
         }
         until("a purged log", || group.replica(leader).status().purged).await;
         let mut file = group.nodes[&leader].store.open_snapshot().await.unwrap().unwrap();
@@ -71,7 +55,7 @@ async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
     let behind = (leader + 1) % 3;
     group.crash(behind);
     let replica = group.replica(leader);
-    let write = |number| replica.propose_anywhere(put(number), soon());
+    let write = |number| replica.propose_anywhere(put(number, 8 * 1_024), soon());
     let written = join_all((0..1_000).map(write)).await;
     let last = written.into_iter().map(|written| written.unwrap().1).max();
     group.start(behind).await;

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{soon, until};
+use crate::harness::{put, soon, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -18,22 +17,6 @@ const BEHIND: usize = 2;
 const BYTES: usize = 6_000_000;
 /// A heartbeat then waits in the link's queue for up to 130 ms, which is more than two heartbeat intervals.
 const BYTES_PER_SECOND: f64 = 500_000.0;
-
-fn put(key: usize, bytes: usize) -> Command {
-    let put = KvPut {
-        key: key.to_string().into(),
-        value: vec![7; bytes].into(),
-        lease: 0,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
-    Command::Kv(KvTxn {
-        compares: Vec::new(),
-        success: vec![KvOp::Put(put)],
-        failure: Vec::new(),
-    })
-}
 
 /// Lets a follower miss `values` writes and catch up. Returns whether it received a snapshot.
 fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {

@@ -48,7 +48,7 @@ async fn assert_waiting(pods: &Pods, why: &str) {
 
 #[test]
 fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
-    let stale_answers: [fn(&Pods); 4] = [
+    let stale_responses: [fn(&Pods); 4] = [
         |_| {},
         |pods| _ = pods.net().dns.remove(SERVICE),
         |pods| {
@@ -64,7 +64,7 @@ fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
             pods.net().dns.insert(SERVICE.to_owned(), vec![pods.ips[&0]]);
         },
     ];
-    for make_stale in stale_answers {
+    for make_stale in stale_responses {
         run(async {
             let mut pods = Pods::default();
             three_of_five_lost(&mut pods).await;

@@ -287,7 +287,7 @@ async fn a_status_has_the_digest_of_the_index_that_it_names() {
 }
 
 #[tokio::test]
-async fn leadership_is_handed_over_on_request() {
+async fn leadership_is_transferred_on_request() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let linked = async {

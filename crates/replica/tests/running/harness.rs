@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, Clock, Listener, Network, Stream, SystemClock, Tcp};
-use quorate_replica::machine::{Command, CreateDatabase};
+use quorate_replica::machine::{Command, CreateDatabase, KvOp, KvPut, KvTxn};
 use quorate_replica::{
     Listeners, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
 };
@@ -37,11 +37,9 @@ pub(crate) struct Group {
     disks: BTreeMap<usize, MemoryDisk>,
     pub(crate) nodes: BTreeMap<usize, Node>,
     pub(crate) snapshot: SnapshotEvery,
-    /// The grace period of leases whose holder's connection broke.
     pub(crate) orphan_grace: Option<Duration>,
     /// How far all clocks are ahead of the machine's.
     pub(crate) ahead_ms: Arc<AtomicU64>,
-    /// The delay that is added to every dial.
     pub(crate) dial_delay: Duration,
     /// The part of a snapshot that the next replica to start has already received.
     pub(crate) received: Option<(SnapshotId, Vec<u8>)>,
@@ -49,7 +47,6 @@ pub(crate) struct Group {
     silenced: Option<(usize, std::net::TcpListener)>,
 }
 
-/// The machine's clock, set ahead.
 struct Ahead(Arc<AtomicU64>);
 
 impl Clock for Ahead {
@@ -179,18 +176,13 @@ impl Group {
     pub(crate) async fn start(&mut self, index: usize) {
         let listed = self.listed.clone();
         let config = ReplicaConfig {
-            etcd_membership: false,
-            peers_dns: None,
             joins: index >= self.founders,
-            name: listed[index].name.clone(),
-            listed: listed.clone(),
             profile: Profile::Lan,
             snapshot: self.snapshot,
             session_grace: Duration::from_millis(200),
-            compaction: None,
             orphan_grace: self.orphan_grace,
-            kv_quota_bytes: u64::MAX,
             version: "test".to_owned(),
+            ..ReplicaConfig::new(listed[index].name.clone(), listed.clone())
         };
         let disk = self.disks[&index].clone();
         let clock = Ahead(Arc::clone(&self.ahead_ms));
@@ -308,6 +300,21 @@ pub(crate) async fn until<T>(what: &str, check: impl Fn() -> Option<T>) -> T {
         }
     };
     timeout(TIMEOUT, polling).await.expect(what)
+}
+
+pub(crate) fn put(key: usize, bytes: usize) -> Command {
+    put_command(KvPut {
+        key: key.to_string().into(),
+        value: vec![7; bytes].into(),
+        ..KvPut::default()
+    })
+}
+
+pub(crate) fn put_command(put: KvPut) -> Command {
+    Command::Kv(KvTxn {
+        success: vec![KvOp::Put(put)],
+        ..KvTxn::default()
+    })
 }
 
 pub(crate) fn soon() -> Instant {

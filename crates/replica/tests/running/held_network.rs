@@ -65,7 +65,6 @@ impl HeldNetwork {
         })
     }
 
-    /// Holds exactly these flows from now on.
     pub(crate) fn hold(&self, is_held: impl Fn(Flow) -> bool + Send + Sync + 'static) {
         drop(self.is_held.send_replace(Box::new(is_held)));
     }
@@ -85,7 +84,6 @@ impl HeldNetwork {
         });
     }
 
-    /// The network as one host sees it.
     pub(crate) fn host(self: &Arc<Self>, index: usize) -> Arc<dyn Network> {
         let network = Arc::clone(self);
         Arc::new(Host { network, index })

@@ -1,28 +1,21 @@
 //! Large entries are removed from the log long before there are enough of them for a snapshot.
 
 use futures_util::future::join_all;
-use quorate_replica::machine::{AllocId, Command, KvOp, KvPut, KvTxn};
+use quorate_replica::machine::{AllocId, Command, KvPut};
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
-use crate::harness::{Group, soon, until};
+use crate::harness::{Group, put_command, soon, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
 /// A put of 1 MiB under a lease that does not exist, so that the log grows and the state does not.
 pub(crate) fn large_entry() -> Command {
-    let put = KvPut {
+    put_command(KvPut {
         key: "k".into(),
         value: vec![7; 1 << 20].into(),
         lease: 1,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
-    Command::Kv(KvTxn {
-        compares: Vec::new(),
-        success: vec![KvOp::Put(put)],
-        failure: Vec::new(),
+        ..KvPut::default()
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, soon};
+use crate::harness::{Group, TIMEOUT, soon, until};
 use quorate_replica::machine::{AllocId, Command, NewMember, Reply};
 use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
@@ -41,12 +41,7 @@ pub(crate) async fn linked(group: &Group) {
 
 /// Waits until replica `index` is a learner.
 async fn joined(group: &Group, index: usize) -> NodeId {
-    let joined = async {
-        while group.replica(index).identity().is_none() {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(TIMEOUT, joined).await.expect("it joins");
+    until("it joins", || group.replica(index).identity()).await;
     node(group, index)
 }
 

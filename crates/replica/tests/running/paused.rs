@@ -32,7 +32,6 @@ pub(crate) fn store(disk: &MemoryDisk) -> Arc<dyn Store> {
     Arc::new(MemoryStore::open(disk, MemoryLatency::default()).unwrap())
 }
 
-/// Like [`cluster`], on the given stores.
 pub(crate) async fn cluster_on(
     network: &Arc<HeldNetwork>,
     profiles: &[Profile],
@@ -46,7 +45,6 @@ pub(crate) async fn cluster_on(
     elect_first(replicas).await
 }
 
-/// Like [`cluster`], with the given `lease.orphan_grace`.
 pub(crate) async fn cluster_with_grace(
     network: &Arc<HeldNetwork>,
     profiles: &[Profile],
@@ -109,18 +107,12 @@ async fn start_with_grace(
         peer: network.listen(&me.peer_address).await.unwrap(),
     };
     let config = ReplicaConfig {
-        etcd_membership: false,
-        peers_dns: None,
-        joins: false,
-        name: me.name,
-        listed: (0..profiles.len()).map(listed).collect(),
         profile: profiles[index],
         snapshot,
         session_grace: Duration::from_secs(1),
-        compaction: None,
         orphan_grace,
-        kv_quota_bytes: u64::MAX,
         version: "test".to_owned(),
+        ..ReplicaConfig::new(me.name, (0..profiles.len()).map(listed).collect())
     };
     let clock = Arc::new(SystemClock);
     Replica::start(

@@ -10,7 +10,6 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, SystemClock};
 use quorate_replica::{
     Listeners, MemberChange, MemberConfig, NetworkAndClock, Profile, Readiness, Replica, ReplicaConfig,
-    SnapshotEvery,
 };
 use quorate_store::MemoryDisk;
 use quorate_types::MemberName;
@@ -103,7 +102,6 @@ impl Pods {
         self.start_as(ordinal, config).await;
     }
 
-    /// The configuration of a pod in the Service `domain`.
     pub(crate) fn config(&self, ordinal: usize, list: &[usize], joins: bool, domain: &str) -> ReplicaConfig {
         let host = |ordinal: usize| format!("q-{ordinal}.{domain}");
         let listed = |ordinal: usize| MemberConfig {
@@ -113,18 +111,12 @@ impl Pods {
             liveness_address: format!("{}:2382", host(ordinal)),
         };
         ReplicaConfig {
-            etcd_membership: false,
-            name: listed(ordinal).name,
-            listed: list.iter().copied().map(listed).collect(),
             joins,
             peers_dns: (!self.is_plain_list).then(|| domain.to_owned()),
             profile: Profile::Zone,
-            snapshot: SnapshotEvery::default(),
             session_grace: Duration::from_secs(1),
-            compaction: None,
-            orphan_grace: None,
-            kv_quota_bytes: u64::MAX,
             version: "test".to_owned(),
+            ..ReplicaConfig::new(listed(ordinal).name, list.iter().copied().map(listed).collect())
         }
     }
 
@@ -160,7 +152,6 @@ impl Pods {
         self.disks.remove(&ordinal);
     }
 
-    /// Gives `to` a copy of the volume of `from`.
     pub(crate) fn copy_volume(&mut self, from: usize, to: usize) {
         let source = self.disks[&from].clone();
         self.disks.entry(to).or_default().copy_from(&source);
@@ -189,7 +180,6 @@ impl Pods {
         began.elapsed()
     }
 
-    /// Writes through a pod, which forwards to the leader.
     pub(crate) async fn write(&self, ordinal: usize, name: &str) {
         let written = self
             .replica(ordinal)

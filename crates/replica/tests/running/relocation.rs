@@ -62,7 +62,7 @@ async fn a_follower_moves_under_one_leader_whether_it_is_started_first_or_last()
 }
 
 #[tokio::test]
-async fn a_leader_hands_over_before_it_moves_and_no_second_one_moves_meanwhile() {
+async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_time() {
     let mut group = Group::started(3).await;
     linked(&group).await;
     let old = group.leader().await;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, soon};
+use crate::harness::{Group, TIMEOUT, soon, until};
 use quorate_replica::{ClockApart, NoTimestamps, Replica, Unavailable};
 use quorate_types::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
@@ -53,7 +53,6 @@ async fn a_follower_issues_none_and_names_the_leader() {
     );
 }
 
-/// The state that the clients of a test share.
 struct Shared {
     replicas: Mutex<Vec<Replica>>,
     /// Every timestamp returned so far is below this.
@@ -104,12 +103,8 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
         .collect();
     let more = async || {
         let before = shared.responses.load(Ordering::SeqCst);
-        let more = async {
-            while shared.responses.load(Ordering::SeqCst) < before + 200 {
-                sleep(Duration::from_millis(1)).await;
-            }
-        };
-        timeout(TIMEOUT, more).await.expect("more responses");
+        let is_enough = || shared.responses.load(Ordering::SeqCst) >= before + 200;
+        until("more responses", || is_enough().then_some(())).await;
     };
     more().await;
     for round in 0..6 {

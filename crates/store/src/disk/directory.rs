@@ -24,13 +24,12 @@ use super::permissions;
 use crate::error::OpenError;
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile, IdentityFileError};
 
-/// Paths inside a data directory.
 #[derive(Debug, Clone)]
 pub(super) struct Directory {
     pub(super) root: PathBuf,
     pub(super) log: PathBuf,
     pub(super) snapshots: PathBuf,
-    pub(super) facts: PathBuf,
+    pub(super) metadata: PathBuf,
     pub(super) identity: PathBuf,
 }
 
@@ -52,7 +51,7 @@ impl Directory {
             root: root.to_owned(),
             log: root.join("log"),
             snapshots: root.join("snapshots"),
-            facts: root.join("facts.sled"),
+            metadata: root.join("facts.sled"),
             identity: root.join("IDENTITY"),
         }
     }

@@ -1,4 +1,4 @@
-//! The store's second thread, which handles snapshots and facts so that a large snapshot never delays the
+//! The store's second thread, which handles snapshots and metadata so that a large snapshot never delays the
 //! log.
 //!
 //! A job is a closure that takes ownership of its file and returns it, so a file is never shared. The queue
@@ -10,47 +10,48 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::facts::DurableSled;
+use super::metadata_db::DurableSled;
 use super::snapshot_dir::SnapshotFiles;
-use crate::error::{Fault, StoreError};
-use crate::facts::Facts;
-use crate::intake::Intake;
+use crate::error::{StoreError, StoreFault};
+use crate::log_queue::LogQueue;
+use crate::metadata::StoreMetadata;
 use crate::snapshot::Snapshot;
 
 const QUEUE_CAPACITY: usize = 64;
 
-/// The state that the files thread owns.
 pub(super) struct FilesState {
     pub(super) sled: DurableSled,
     pub(super) snapshots: SnapshotFiles,
-    /// The facts as they are on disk.
-    pub(super) facts: Facts,
+    /// The metadata as it is on disk.
+    pub(super) metadata: StoreMetadata,
     pub(super) identity_path: PathBuf,
     pub(super) shared: Arc<Shared>,
 }
 
 impl FilesState {
-    /// Publishes facts that have become durable.
-    pub(super) fn set_facts(&mut self, facts: Facts) {
-        self.facts.clone_from(&facts);
-        self.shared.set_facts(facts);
+    pub(super) fn set_metadata(&mut self, metadata: StoreMetadata) {
+        self.metadata.clone_from(&metadata);
+        self.shared.set_metadata(metadata);
     }
 }
 
 /// The state that other threads can read while the files thread works.
 #[derive(Default)]
 pub(super) struct Shared {
-    facts: Mutex<Facts>,
+    metadata: Mutex<StoreMetadata>,
     newest: Mutex<Option<Snapshot>>,
 }
 
 impl Shared {
-    pub(super) fn facts(&self) -> Facts {
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn facts(&self) -> StoreMetadata {
+        self.metadata
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
-    pub(super) fn set_facts(&self, facts: Facts) {
-        *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = facts;
+    pub(super) fn set_metadata(&self, metadata: StoreMetadata) {
+        *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) = metadata;
     }
 
     pub(super) fn newest(&self) -> Option<Snapshot> {
@@ -69,27 +70,26 @@ type Job = Box<dyn FnOnce(&mut FilesState) + Send>;
 pub(super) struct Files {
     /// `None` tells the thread to exit after the jobs sent before it.
     sender: mpsc::Sender<Option<Job>>,
-    intake: Arc<Intake>,
+    log_queue: Arc<LogQueue>,
 }
 
 impl Files {
-    pub(super) fn new(intake: Arc<Intake>) -> (Self, mpsc::Receiver<Option<Job>>) {
+    pub(super) fn new(log_queue: Arc<LogQueue>) -> (Self, mpsc::Receiver<Option<Job>>) {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { sender, intake }, receiver)
+        (Self { sender, log_queue }, receiver)
     }
 
-    /// Runs `work` on the thread.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut FilesState) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.intake.check_open()?;
+        self.log_queue.check_open()?;
         let (respond, response) = oneshot::channel();
         let job: Job = Box::new(move |files_state| {
             // The caller may have stopped waiting.
             let _ = respond.send(work(files_state));
         });
-        let closed_error = || self.intake.check_open().err().unwrap_or(StoreError::Closed);
+        let closed_error = || self.log_queue.check_open().err().unwrap_or(StoreError::Closed);
         self.sender.send(Some(job)).await.map_err(|_| closed_error())?;
         response.await.map_err(|_| closed_error())?
     }
@@ -102,16 +102,16 @@ impl Files {
 
     /// Stops the store because of an I/O error.
     pub(super) fn fail(&self, doing: &str, path: &Path, error: std::io::Error) -> StoreError {
-        self.intake.fail(Fault::disk(doing, path, error))
+        self.log_queue.fail(StoreFault::disk(doing, path, error))
     }
 
     /// Stops the store because it read damaged data.
     pub(super) fn fail_damaged(&self, message: String, cause: Option<std::io::Error>) -> StoreError {
-        self.intake.fail(Fault::damage(message, cause))
+        self.log_queue.fail(StoreFault::damage(message, cause))
     }
 
     pub(super) fn check_open(&self) -> Result<(), StoreError> {
-        self.intake.check_open()
+        self.log_queue.check_open()
     }
 
     /// Tells the thread to exit. Waits if its queue is full.
@@ -120,7 +120,6 @@ impl Files {
         let _ = self.sender.send(None).await;
     }
 
-    /// Like [`end`](Self::end), for a caller that may block.
     pub(super) fn end_blocking(&self) {
         let mut last = None;
         loop {
@@ -137,13 +136,15 @@ impl Files {
 
 /// The files thread's main loop. It runs at a low priority, because a snapshot of a large state takes
 /// seconds.
-pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, intake: &Intake) {
+pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, log_queue: &LogQueue) {
     if let Err(error) = quorate_host::lower_thread_priority() {
         tracing::debug!(%error, "could not lower the priority of the snapshot thread");
     }
     while let Some(Some(job)) = jobs.blocking_recv() {
         if catch_unwind(AssertUnwindSafe(|| job(&mut files_state))).is_err() {
-            intake.fail(Fault::invariant("the thread for snapshots and facts panicked"));
+            log_queue.fail(StoreFault::invariant(
+                "the thread for snapshots and facts panicked",
+            ));
             return;
         }
     }

@@ -31,8 +31,8 @@ use super::record::{Record, UnknownKind, to_entry};
 use crate::error::OpenError;
 use crate::identity::DIRECTORY_FORMAT;
 use crate::limits::ENTRY_BYTES_MAX;
+use crate::log_view::{LogView, Violation};
 use crate::store::LogState;
-use crate::view::{LogView, Violation};
 
 /// An upper bound on the size of a record without its payload. A checkpoint has 107 bytes.
 const HEAD_BYTES_MAX: usize = 128;
@@ -44,7 +44,6 @@ const SECTOR_BYTES: u64 = 512;
 const BEGINNING_LOST: &str = "its beginning is missing, although this replica has run before";
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
-/// The result of inspecting the log.
 pub(super) struct Inspected {
     /// The initial view for the running store. Its tail has every entry of the last chunk.
     pub(super) view: LogView,

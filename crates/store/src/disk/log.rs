@@ -21,12 +21,11 @@ use raft_log::{Config, RaftLog, chunked_wal};
 use tokio::time::Instant;
 
 use super::record::{LogPosition, LogTypes, LogVote, UnknownKind, from_entry, to_entry};
-use crate::error::{Fault, OpenError};
-use crate::intake::{Batch, Intake, Job, Work};
+use crate::error::{OpenError, StoreFault};
+use crate::log_queue::{Batch, Job, LogQueue, WriterAction};
+use crate::log_view::Write;
 use crate::store::Entry;
-use crate::view::Write;
 
-/// The raft-log instance, owned by the log thread.
 pub(super) struct DiskLog {
     log: RaftLog<LogTypes>,
     path: PathBuf,
@@ -60,36 +59,35 @@ impl DiskLog {
         Ok(log)
     }
 
-    /// Bytes on disk.
     pub(super) fn bytes(&self) -> u64 {
         self.log.on_disk_size()
     }
 
-    /// Executes batches from `intake` until the store is closed or fails.
-    pub(super) fn run(mut self, intake: &Intake) {
+    /// Executes batches from `log_queue` until the store is closed or fails.
+    pub(super) fn run(mut self, log_queue: &LogQueue) {
         loop {
-            match intake.work_blocking() {
-                Work::Stop => return,
-                Work::Close(committed) => {
+            match log_queue.next_action_blocking() {
+                WriterAction::Stop => return,
+                WriterAction::Close(committed) => {
                     if let Err(fault) = self.flush(committed) {
-                        intake.fail(fault);
+                        log_queue.fail(fault);
                     }
                     // Join raft-log's thread before reporting the store as closed.
                     drop(self);
-                    return intake.closed();
+                    return log_queue.closed();
                 }
-                Work::Batch(mut batch) => {
+                WriterAction::Batch(mut batch) => {
                     let began = Instant::now();
                     match self.execute(&mut batch) {
-                        Ok(()) => intake.complete_batch(batch, began.elapsed(), self.bytes()),
-                        Err(fault) => return intake.fail_batch(batch, fault),
+                        Ok(()) => log_queue.complete_batch(batch, began.elapsed(), self.bytes()),
+                        Err(fault) => return log_queue.fail_batch(batch, fault),
                     }
                 }
             }
         }
     }
 
-    fn execute(&mut self, batch: &mut Batch) -> Result<(), Fault> {
+    fn execute(&mut self, batch: &mut Batch) -> Result<(), StoreFault> {
         for job in &mut batch.jobs {
             match job {
                 Job::Write(request) => {
@@ -112,7 +110,7 @@ impl DiskLog {
         }
     }
 
-    fn apply(&mut self, write: &Write) -> Result<(), Fault> {
+    fn apply(&mut self, write: &Write) -> Result<(), StoreFault> {
         let written = match write {
             Write::Append(entries) => self.log.append(entries.iter().map(from_entry)),
             Write::Vote(vote) => self.log.save_vote(LogVote(*vote)),
@@ -140,7 +138,7 @@ impl DiskLog {
     }
 
     /// Writes the commit position, and makes all applied writes durable.
-    fn flush(&mut self, committed: Option<Position>) -> Result<(), Fault> {
+    fn flush(&mut self, committed: Option<Position>) -> Result<(), StoreFault> {
         if let Some(committed) = committed.map(LogPosition) {
             let written = self.log.commit(committed);
             written.map_err(|error| self.failed(error))?;
@@ -160,7 +158,7 @@ impl DiskLog {
         flushed.map_err(|error| self.first_error(error))
     }
 
-    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, Fault> {
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StoreFault> {
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
         // raft-log's map does not accept a reversed range.
         for read in self.log.read(from, to.max(from)) {
@@ -177,7 +175,7 @@ impl DiskLog {
 
     /// Checks that the entry at this index, if there is one, has exactly this position. Not called for
     /// entries that the tail has verified, which may be in the open chunk.
-    fn check_position(&self, position: Option<Position>) -> Result<(), Fault> {
+    fn check_position(&self, position: Option<Position>) -> Result<(), StoreFault> {
         let Some(position) = position else {
             return Ok(());
         };
@@ -185,14 +183,14 @@ impl DiskLog {
         match self.read(index, index.saturating_add(1), 0)?.first() {
             Some(entry) if entry.position != position => {
                 let what = format!("the log holds {}, not {position}", entry.position);
-                Err(Fault::invariant(&what))
+                Err(StoreFault::invariant(&what))
             }
             _ => Ok(()),
         }
     }
 
-    fn failed(&self, error: io::Error) -> Fault {
-        Fault::disk("writing the log", &self.path, self.first_error(error))
+    fn failed(&self, error: io::Error) -> StoreFault {
+        StoreFault::disk("writing the log", &self.path, self.first_error(error))
     }
 
     /// The error that ended raft-log's thread, if it has ended; otherwise `error`.
@@ -200,13 +198,13 @@ impl DiskLog {
         self.log.wait_worker_idle().err().unwrap_or(error)
     }
 
-    fn unreadable(&self, index: u64, cause: Option<io::Error>) -> Fault {
+    fn unreadable(&self, index: u64, cause: Option<io::Error>) -> StoreFault {
         let message = format!(
             "the log in {} cannot be read near index {index}: the disk is damaged; wipe the data directory \
              and let the replica join again, or restore it from a copy",
             self.path.display()
         );
-        Fault::damage(message, cause)
+        StoreFault::damage(message, cause)
     }
 }
 

@@ -65,7 +65,7 @@ fn holds_data(root: &Path) -> bool {
             Ok(Some(file)) => file.identity.is_some(),
             // A lost IDENTITY is rebuilt from facts.sled. Other programs, such as RocksDB, have a file of
             // that name too.
-            Ok(None) | Err(_) => directory.facts.exists(),
+            Ok(None) | Err(_) => directory.metadata.exists(),
         }
     };
     belongs(root) || belongs(&root.join(NEXT)) || belongs(&root.join(UNFINISHED))

@@ -1,13 +1,13 @@
 //! The store on disk: a raft-log log, snapshot files, and metadata in sled and in a text file.
 
-mod boot;
 mod directory;
-mod facts;
 mod files;
 mod inspect;
 mod log;
+mod metadata_db;
 mod misplaced;
 mod offline;
+mod open;
 mod options;
 mod permissions;
 mod record;

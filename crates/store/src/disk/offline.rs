@@ -8,15 +8,15 @@ use std::path::Path;
 use quorate_host::entropy;
 use quorate_types::Incarnation;
 
-use super::boot::{Examined, examine};
 use super::directory::{Directory, Lock, sync_directory};
 use super::misplaced;
+use super::open::{CheckedDirectory, check_directory};
 use super::options::DiskOptions;
 use super::replacement::prepare_directory;
 use super::staging::NewDirectory;
 use crate::error::OpenError;
-use crate::facts::MembershipFact;
 use crate::identity::{Identity, IdentityFile};
+use crate::metadata::MembershipRecord;
 use crate::snapshot::Snapshot;
 use crate::store::LogState;
 
@@ -40,20 +40,17 @@ pub struct DirectoryContents {
     pub log: LogState,
     /// The newest snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The membership history, as in [`Facts::memberships`](crate::Facts::memberships).
-    pub memberships: Vec<MembershipFact>,
+    /// The membership history, as in [`StoreMetadata::memberships`](crate::StoreMetadata::memberships).
+    pub memberships: Vec<MembershipRecord>,
 }
 
 impl OfflineDirectory {
-    /// Locks the directory, and reads and checks all of it. Blocks.
-    ///
-    /// # Errors
-    /// [`OpenError`]: there is no data, a replica runs on it, or it is damaged. Nothing is made where there
-    /// is nothing.
+    /// Locks the directory, and reads and checks all of it. Blocks. Fails with [`OpenError`]: there is no
+    /// data, a replica runs on it, or it is damaged. Nothing is made where there is nothing.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         misplaced::reject(root)?;
         let at = Directory::at(root);
-        let parts = [at.identity, at.facts, root.join("next")];
+        let parts = [at.identity, at.metadata, root.join("next")];
         if !parts.iter().any(|part| part.exists()) {
             // Report an unreadable directory as such, not as empty.
             return Err(match fs::read_dir(root) {
@@ -66,13 +63,13 @@ impl OfflineDirectory {
             });
         }
         let (directory, lock) = prepare_directory(root)?;
-        let Examined {
+        let CheckedDirectory {
             known,
             log,
             snapshots,
             memberships,
             ..
-        } = examine(&directory, DiskOptions::default())?;
+        } = check_directory(&directory, DiskOptions::default())?;
         let known = known.unwrap_or_default();
         let contents = DirectoryContents {
             identity: known.identity,
@@ -95,10 +92,7 @@ impl OfflineDirectory {
     }
 
     /// Starts a replacement for this directory, with a new `identity` and copies of the log and snapshots.
-    /// Blocks.
-    ///
-    /// # Errors
-    /// The operating system's error, such as a full disk. The existing data is unchanged.
+    /// Blocks. Fails with the operating system's error, such as a full disk. The existing data is unchanged.
     pub fn renew(self, identity: &Identity) -> Result<NewDirectory, OpenError> {
         let file = IdentityFile {
             incarnation: identity.incarnation,
@@ -116,10 +110,8 @@ impl OfflineDirectory {
         })
     }
 
-    /// Starts an empty replacement for this directory. Blocks.
-    ///
-    /// # Errors
-    /// The operating system's error; the existing data is unchanged.
+    /// Starts an empty replacement for this directory. Blocks. Fails with the operating system's error; the
+    /// existing data is unchanged.
     pub fn clear(self) -> Result<NewDirectory, OpenError> {
         let file = IdentityFile {
             incarnation: Incarnation(entropy::random_u128()),

@@ -13,12 +13,10 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Opens a file for reading and writing, and creates it if it is missing.
 pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
     options().read(true).open(path)
 }
 
-/// Like [`File::create`].
 pub(super) fn create_file(path: &Path) -> io::Result<File> {
     options().truncate(true).open(path)
 }

@@ -21,10 +21,8 @@ use raft_log::codeq::{Decode, Encode};
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::store::{Entry, EntryKind, Vote};
 
-/// One record of the log.
 pub(super) type Record = raft_log::RaftLogRecord<LogTypes>;
 
-/// The type parameters of raft-log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct LogTypes;
 
@@ -44,7 +42,6 @@ impl raft_log::Types for LogTypes {
     }
 }
 
-/// A position, ordered as Raft compares logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogPosition(pub(super) Position);
 
@@ -70,7 +67,6 @@ pub(super) fn from_entry(entry: &Entry) -> (LogPosition, Payload) {
     (LogPosition(entry.position), Payload { kind, bytes })
 }
 
-/// An entry kind that a newer version wrote.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnknownKind(pub(super) u8);
 
@@ -175,8 +171,8 @@ mod tests {
     use raft_log::RaftLogAction;
 
     use super::*;
-    use crate::view::ENTRY_OVERHEAD_BYTES;
-    use crate::view::sample::{at, entry};
+    use crate::log_view::ENTRY_OVERHEAD_BYTES;
+    use crate::log_view::sample::{at, entry};
 
     fn hex(record: &Record) -> String {
         let mut bytes = Vec::new();

@@ -52,7 +52,7 @@ pub(super) fn recover(directory: &Directory) -> Result<(), OpenError> {
     if !unfinished.exists() {
         return Ok(());
     }
-    if !directory.identity.exists() && !directory.facts.exists() {
+    if !directory.identity.exists() && !directory.metadata.exists() {
         let path = directory.root.clone();
         return Err(OpenError::HalfRestored { path });
     }
@@ -87,7 +87,6 @@ fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()
     sync_directory(root)
 }
 
-/// Removes a directory and its contents, if it exists.
 pub(super) fn remove(path: &Path) -> Result<(), OpenError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(OpenError::io("removing", path, error)),

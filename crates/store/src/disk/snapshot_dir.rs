@@ -25,9 +25,8 @@ pub(super) struct SnapshotFiles {
     pub(super) inbox: u64,
 }
 
-/// The snapshot files found on opening.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct SnapshotScan {
     pub(super) newest: Option<(Snapshot, PathBuf)>,
     pub(super) damaged: Vec<(PathBuf, SnapshotError)>,
     /// Temporary files and older snapshots that a crash left behind.
@@ -35,25 +34,25 @@ pub(super) struct Survey {
 }
 
 /// Reads and verifies every snapshot in the directory.
-pub(super) fn survey(directory: &Path) -> io::Result<Survey> {
-    let mut survey = Survey::default();
+pub(super) fn scan(directory: &Path) -> io::Result<SnapshotScan> {
+    let mut scan = SnapshotScan::default();
     for file in fs::read_dir(directory)? {
         let path = file?.path();
         match path.extension().and_then(|extension| extension.to_str()) {
-            Some("tmp") => survey.stale.push(path),
+            Some("tmp") => scan.stale.push(path),
             Some("snap") => match verify(BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&path)?)) {
-                Ok(snapshot) => survey.found(snapshot, path),
-                Err(ReadError::Bad(error)) => survey.damaged.push((path, error)),
+                Ok(snapshot) => scan.found(snapshot, path),
+                Err(ReadError::Bad(error)) => scan.damaged.push((path, error)),
                 Err(ReadError::Io(error)) => return Err(error),
             },
             // A partial transfer is checked when it resumes.
             _ => {}
         }
     }
-    Ok(survey)
+    Ok(scan)
 }
 
-impl Survey {
+impl SnapshotScan {
     /// Whether there was no snapshot at all, not even a damaged one.
     pub(super) fn is_empty(&self) -> bool {
         self.newest.is_none() && self.damaged.is_empty()
@@ -72,19 +71,19 @@ impl Survey {
 
 impl SnapshotFiles {
     /// Removes the stale files that the survey found, and renames the damaged ones.
-    pub(super) fn from_survey(directory: PathBuf, survey: &Survey) -> io::Result<Self> {
-        for path in &survey.stale {
+    pub(super) fn from_scan(directory: PathBuf, scan: &SnapshotScan) -> io::Result<Self> {
+        for path in &scan.stale {
             fs::remove_file(path)?;
         }
-        for (path, _) in &survey.damaged {
+        for (path, _) in &scan.damaged {
             fs::rename(path, path.with_extension("damaged"))?;
         }
-        if !survey.stale.is_empty() || !survey.damaged.is_empty() {
+        if !scan.stale.is_empty() || !scan.damaged.is_empty() {
             sync_directory(&directory)?;
         }
         Ok(Self {
             directory,
-            newest: survey.newest.as_ref().map(|(_, path)| path.clone()),
+            newest: scan.newest.as_ref().map(|(_, path)| path.clone()),
             handles: 0,
             inbox: 0,
         })
@@ -100,7 +99,6 @@ pub(super) fn file_name(last: Option<Position>) -> String {
     last.map_or_else(|| "empty.snap".to_owned(), |last| format!("{last}.snap"))
 }
 
-/// Parses the position from a snapshot's file name.
 pub(super) fn position_of(path: &Path) -> Option<Position> {
     let mut numbers = path.file_stem()?.to_str()?.split('-').map(str::parse);
     let mut number = || numbers.next()?.ok();

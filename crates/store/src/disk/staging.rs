@@ -23,9 +23,7 @@ pub struct NewDirectory {
 }
 
 impl NewDirectory {
-    /// Starts a directory for the replica `identity` in `root`, which must be empty or not exist.
-    ///
-    /// # Errors
+    /// Starts a directory for the replica `identity` in `root`, which must be empty or not exist. Fails with
     /// [`OpenError::NotEmpty`], or the operating system's error.
     pub fn begin(root: &Path, identity: &Identity) -> Result<Self, OpenError> {
         check_empty(root)?;
@@ -69,19 +67,13 @@ impl NewDirectory {
     }
 
     /// Opens the new directory as a store, to fill it. Close the store before [`finish`](Self::finish).
-    ///
-    /// # Errors
-    /// See [`DiskStore::open`].
     pub async fn open(&self) -> Result<DiskStore, OpenError> {
         DiskStore::open(&self.path(), DiskOptions::default()).await
     }
 
     /// Moves the new directory into place, durably. Returns where the replaced parts are kept, if there were
-    /// any.
-    ///
-    /// # Errors
-    /// After [`OpenError::HalfReplaced`], the next opening completes the replacement. After any other error,
-    /// nothing has changed.
+    /// any. After [`OpenError::HalfReplaced`], the next opening completes the replacement. After any other
+    /// error, nothing has changed.
     pub fn finish(mut self) -> Result<Option<PathBuf>, OpenError> {
         let (from, next) = (self.path(), self.root.join(NEXT));
         sync_directory(&from)

@@ -1,7 +1,7 @@
 //! [`DiskStore`] and its two threads.
 //!
-//! One thread owns the log, and another the snapshots and facts. Opening runs on the log thread, so nothing
-//! here blocks its caller.
+//! One thread owns the log, and another the snapshots and metadata. Opening runs on the log thread, so
+//! nothing here blocks its caller.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -13,14 +13,14 @@ use quorate_host::BoxFuture;
 use quorate_types::Position;
 use tokio::sync::{oneshot, watch};
 
-use super::boot::{self, Booted, boot};
 use super::files::{self, Files, Shared};
+use super::open::{self, OpenedDirectory, open_directory};
 use super::options::DiskOptions;
-use super::{facts, snapshots};
-use crate::error::{Fault, OpenError, StoreError};
-use crate::facts::Facts;
+use super::{metadata_db, snapshots};
+use crate::error::{OpenError, StoreError, StoreFault};
 use crate::identity::Identity;
-use crate::intake::Intake;
+use crate::log_queue::LogQueue;
+use crate::metadata::StoreMetadata;
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
 use crate::stats::{Flushes, StoreStats};
 use crate::store::{Done, Entry, LogState, Store, Vote};
@@ -42,29 +42,26 @@ pub fn catches_panics() -> bool {
 /// A [`Store`] in a data directory. Dropping it without [`Store::close`] also closes it, and blocks until
 /// that is done.
 pub struct DiskStore {
-    intake: Arc<Intake>,
+    log_queue: Arc<LogQueue>,
     files: Files,
     shared: Arc<Shared>,
     /// Empty once the threads have been joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Never changes. It closes when both threads have exited.
-    ended: watch::Receiver<()>,
+    threads_exited: watch::Receiver<()>,
 }
 
 impl DiskStore {
-    /// Opens the data directory at `path`, or creates it.
-    ///
-    /// # Errors
-    /// [`OpenError`] says what is wrong and what to do; nothing was changed then.
+    /// Opens the data directory at `path`, or creates it. Changes nothing if it fails.
     pub async fn open(path: &Path, options: DiskOptions) -> Result<Self, OpenError> {
         let (sender, receiver) = oneshot::channel();
         let path = path.to_owned();
         let thread_path = path.clone();
         let log_thread = thread::Builder::new()
             .name(LOG_THREAD.to_owned())
-            .spawn(move || match boot(&thread_path, options) {
+            .spawn(move || match open_directory(&thread_path, options) {
                 Err(error) => drop(sender.send(Err(error))),
-                Ok(booted) => serve(booted, |opened| sender.send(opened).is_ok()),
+                Ok(opened_directory) => serve(opened_directory, |opened| sender.send(opened).is_ok()),
             })
             .map_err(|error| OpenError::io("starting a thread for", &path, error))?;
         match receiver.await {
@@ -98,35 +95,39 @@ impl DiskStore {
 type Opened = Result<(DiskStore, JoinHandle<()>), OpenError>;
 
 /// Starts the files thread, passes the store to the caller of `open`, and then runs as the log thread.
-fn serve(booted: Booted, send_opened: impl FnOnce(Opened) -> bool) {
-    let Booted {
+fn serve(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> bool) {
+    let OpenedDirectory {
         lock,
         view,
         log,
         files_state,
         probe_times,
-    } = booted;
+    } = opened_directory;
     let lock = Arc::new(lock);
-    let intake = Arc::new(Intake::new(view, log.bytes(), Flushes::from_probes(probe_times)));
+    let log_queue = Arc::new(LogQueue::new(
+        view,
+        log.bytes(),
+        Flushes::from_probes(probe_times),
+    ));
     let shared = Arc::clone(&files_state.shared);
-    let (files, jobs) = Files::new(Arc::clone(&intake));
+    let (files, jobs) = Files::new(Arc::clone(&log_queue));
 
-    let (running, ended) = watch::channel(());
-    let (files_intake, files_guards) = (Arc::clone(&intake), (Arc::clone(&lock), running.clone()));
+    let (running, threads_exited) = watch::channel(());
+    let (files_log_queue, files_guards) = (Arc::clone(&log_queue), (Arc::clone(&lock), running.clone()));
     let spawned = thread::Builder::new()
         .name(FILES_THREAD.to_owned())
         .spawn(move || {
-            files::run(files_state, jobs, &files_intake);
+            files::run(files_state, jobs, &files_log_queue);
             drop(files_guards);
         });
     let handed_over = match spawned {
         Ok(thread) => send_opened(Ok((
             DiskStore {
-                intake: Arc::clone(&intake),
+                log_queue: Arc::clone(&log_queue),
                 files,
                 shared,
                 threads: Mutex::new(Vec::new()),
-                ended,
+                threads_exited,
             },
             thread,
         ))),
@@ -136,8 +137,8 @@ fn serve(booted: Booted, send_opened: impl FnOnce(Opened) -> bool) {
             false
         }
     };
-    if handed_over && catch_unwind(AssertUnwindSafe(|| log.run(&intake))).is_err() {
-        intake.fail(Fault::invariant("the log's thread panicked"));
+    if handed_over && catch_unwind(AssertUnwindSafe(|| log.run(&log_queue))).is_err() {
+        log_queue.fail(StoreFault::invariant("the log's thread panicked"));
     }
     // Release the lock first, so that the directory is free when `close` returns.
     drop((lock, running));
@@ -145,7 +146,7 @@ fn serve(booted: Booted, send_opened: impl FnOnce(Opened) -> bool) {
 
 impl Drop for DiskStore {
     fn drop(&mut self) {
-        self.intake.begin_closing();
+        self.log_queue.begin_closing();
         self.files.end_blocking();
         self.join();
     }
@@ -153,37 +154,38 @@ impl Drop for DiskStore {
 
 impl Store for DiskStore {
     fn append(&self, entries: Vec<Entry>, done: Done) {
-        self.intake
+        self.log_queue
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
     fn room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.intake.room())
+        Box::pin(self.log_queue.wait_for_capacity())
     }
 
     fn save_vote(&self, vote: Vote, done: Done) {
-        self.intake.submit(done, |view, _| view.save_vote(vote).map(Some));
+        self.log_queue
+            .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
 
     fn save_committed(&self, committed: Option<Position>) {
-        self.intake.save_committed(committed);
+        self.log_queue.save_committed(committed);
     }
 
     fn truncate_after(&self, last: Option<Position>, done: Done) {
-        self.intake.submit(done, |view, _| view.truncate_after(last));
+        self.log_queue.submit(done, |view, _| view.truncate_after(last));
     }
 
     fn purge_upto(&self, position: Position, done: Done) {
-        self.intake.submit(done, |view, _| view.purge_upto(position));
+        self.log_queue.submit(done, |view, _| view.purge_upto(position));
     }
 
     fn log_state(&self) -> LogState {
-        self.intake.log_state()
+        self.log_queue.log_state()
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
         Box::pin(async move {
-            match self.intake.read(from, to, bytes_max)? {
+            match self.log_queue.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
                 Err(response) => response.await.unwrap_or(Err(StoreError::Closed)),
             }
@@ -218,18 +220,18 @@ impl Store for DiskStore {
         })
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> StoreMetadata {
         self.shared.facts()
     }
 
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {
         let files = self.files.clone();
         Box::pin(self.files.run(move |files_state| {
-            let mut facts = files_state.facts.clone();
-            if facts.set_identity(identity)? {
-                boot::write_identity(&files_state.identity_path, &files_state.sled, &facts)
+            let mut metadata = files_state.metadata.clone();
+            if metadata.set_identity(identity)? {
+                open::write_identity(&files_state.identity_path, &files_state.sled, &metadata)
                     .map_err(|error| files.fail("writing", &files_state.identity_path, error))?;
-                files_state.set_facts(facts);
+                files_state.set_metadata(metadata);
             }
             Ok(())
         }))
@@ -242,12 +244,13 @@ impl Store for DiskStore {
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         let files = self.files.clone();
         Box::pin(self.files.run(move |files_state| {
-            let mut facts = files_state.facts.clone();
-            facts.add_membership(position, membership)?;
-            let batch = facts::encode_memberships(&files_state.facts.memberships, &facts.memberships);
+            let mut metadata = files_state.metadata.clone();
+            metadata.add_membership(position, membership)?;
+            let batch =
+                metadata_db::encode_memberships(&files_state.metadata.memberships, &metadata.memberships);
             let written = files_state.sled.write(batch);
             written.map_err(|error| files.fail("writing facts", &files_state.identity_path, error))?;
-            files_state.set_facts(facts);
+            files_state.set_metadata(metadata);
             Ok(())
         }))
     }
@@ -255,20 +258,20 @@ impl Store for DiskStore {
     fn stats(&self) -> StoreStats {
         StoreStats {
             snapshot_bytes: self.snapshot().map_or(0, |snapshot| snapshot.id.bytes),
-            ..self.intake.stats()
+            ..self.log_queue.stats()
         }
     }
 
-    fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
-        self.intake.fault()
+    fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {
+        self.log_queue.fault()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.intake.begin_closing();
+            self.log_queue.begin_closing();
             self.files.end().await;
-            let mut ended = self.ended.clone();
-            while ended.changed().await.is_ok() {}
+            let mut threads_exited = self.threads_exited.clone();
+            while threads_exited.changed().await.is_ok() {}
             self.join();
         })
     }

@@ -9,12 +9,12 @@ use quorate_host::entropy;
 use quorate_types::{Incarnation, NodeId};
 use tokio::sync::Notify;
 
-use crate::error::Fault;
-use crate::facts::Facts;
-use crate::intake::{Batch, Intake, Job};
+use crate::error::StoreFault;
+use crate::log_queue::{Batch, Job, LogQueue};
+use crate::log_view::{LogView, Lookup, Write};
+use crate::metadata::StoreMetadata;
 use crate::snapshot::Snapshot;
 use crate::store::{Entry, LogState};
-use crate::view::{LogView, Lookup, Write};
 
 /// A simulated disk that outlives its store: pass it to [`MemoryStore::open`](super::MemoryStore::open) again
 /// after a crash. Clones share the same disk.
@@ -32,7 +32,7 @@ pub(super) const PATH: &str = "/simulated";
 pub(super) struct Image {
     pub(super) log: LogView,
     pub(super) snapshot: Option<(Snapshot, Bytes)>,
-    pub(super) facts: Facts,
+    pub(super) metadata: StoreMetadata,
 }
 
 impl Default for Image {
@@ -40,9 +40,9 @@ impl Default for Image {
         Self {
             log: LogView::new(LogState::default(), 0, Vec::new(), usize::MAX),
             snapshot: None,
-            facts: Facts {
+            metadata: StoreMetadata {
                 incarnation: Incarnation(entropy::random_u128()),
-                ..Facts::default()
+                ..StoreMetadata::default()
             },
         }
     }
@@ -52,8 +52,7 @@ impl Default for Image {
 pub(super) struct DiskState {
     pub(super) durable: Image,
     /// The store that has the disk open.
-    pub(super) user: Option<Arc<Intake>>,
-    /// The batch that is being flushed.
+    pub(super) owner: Option<Arc<LogQueue>>,
     pub(super) in_flight: Option<Batch>,
     stalled: bool,
     pub(super) slowdown: Duration,
@@ -105,9 +104,9 @@ impl MemoryDisk {
     /// entries of the next one.
     fn crash_keeping(&self, choose: impl Fn(usize) -> usize, tear: impl Fn(usize) -> usize) {
         let mut state = self.lock();
-        if let Some(user) = state.user.take() {
+        if let Some(owner) = state.owner.take() {
             let in_flight = state.in_flight.take();
-            let (queued, committed) = user.abandon();
+            let (queued, committed) = owner.abandon();
             let committed = committed.or(in_flight.as_ref().and_then(|batch| batch.committed));
             let jobs: Vec<Job> = in_flight
                 .into_iter()
@@ -164,7 +163,7 @@ impl MemoryDisk {
     #[must_use]
     pub fn durable_log(&self) -> (Option<NodeId>, LogState) {
         let state = self.lock();
-        let identity = state.durable.facts.identity.as_ref();
+        let identity = state.durable.metadata.identity.as_ref();
         (identity.map(|identity| identity.node), state.durable.log.state())
     }
 
@@ -183,15 +182,15 @@ impl MemoryDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the disk is not stalled, or `user` no longer has it open.
-    pub(super) async fn ready(&self, user: &Arc<Intake>) {
+    /// Waits until the disk is not stalled, or `owner` no longer has it open.
+    pub(super) async fn ready(&self, owner: &Arc<LogQueue>) {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
             {
                 let state = self.lock();
-                if !state.stalled || !state.is_used_by(user) {
+                if !state.stalled || !state.is_owned_by(owner) {
                     return;
                 }
             }
@@ -207,10 +206,10 @@ fn random_up_to(max: usize) -> usize {
 }
 
 impl DiskState {
-    pub(super) fn is_used_by(&self, user: &Arc<Intake>) -> bool {
-        self.user
+    pub(super) fn is_owned_by(&self, owner: &Arc<LogQueue>) -> bool {
+        self.owner
             .as_ref()
-            .is_some_and(|current| Arc::ptr_eq(current, user))
+            .is_some_and(|current| Arc::ptr_eq(current, owner))
     }
 
     /// The error that writing `more` bytes would cause, if any.
@@ -225,10 +224,10 @@ impl DiskState {
     }
 
     /// Makes a whole batch durable.
-    pub(super) fn write(&mut self, batch: &Batch) -> Result<(), Fault> {
+    pub(super) fn write(&mut self, batch: &Batch) -> Result<(), StoreFault> {
         let bytes = batch.jobs.iter().map(job_bytes).sum();
         if let Some(cause) = self.write_error(bytes) {
-            return Err(Fault::disk("writing the log", Path::new(PATH), cause));
+            return Err(StoreFault::disk("writing the log", Path::new(PATH), cause));
         }
         for job in &batch.jobs {
             self.durable.log.apply_job(job);

@@ -8,9 +8,9 @@ use quorate_host::entropy;
 use tokio::time::sleep;
 
 use super::disk::{DiskState, MemoryDisk, PATH};
-use crate::error::{Fault, StoreError};
-use crate::facts::Facts;
-use crate::intake::Intake;
+use crate::error::{StoreError, StoreFault};
+use crate::log_queue::LogQueue;
+use crate::metadata::StoreMetadata;
 
 /// The flush latency of a simulated disk. Each flush takes a random time between the two bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,38 +35,36 @@ impl Default for MemoryLatency {
 #[derive(Clone)]
 pub(super) struct Host {
     pub(super) disk: MemoryDisk,
-    pub(super) intake: Arc<Intake>,
+    pub(super) log_queue: Arc<LogQueue>,
     pub(super) latency: MemoryLatency,
 }
 
 impl Host {
-    /// Waits for the duration of one flush, and then lets `write` change the durable state.
-    ///
-    /// # Errors
+    /// Waits for the duration of one flush, and then lets `write` change the durable state. Fails with
     /// [`StoreError::Closed`] when the machine crashed meanwhile, or was closed; or the first fault.
     pub(super) async fn flush<T>(
         &self,
         write: impl FnOnce(&mut DiskState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        self.intake.check_open()?;
+        self.log_queue.check_open()?;
         self.wait_for_latency().await;
-        self.intake.check_open()?;
+        self.log_queue.check_open()?;
         let mut state = self.disk.lock();
-        if !state.is_used_by(&self.intake) {
+        if !state.is_owned_by(&self.log_queue) {
             return Err(StoreError::Closed);
         }
         write(&mut state)
     }
 
-    pub(super) async fn save_fact(
+    pub(super) async fn update_metadata(
         &self,
-        save: impl FnOnce(&mut Facts) -> Result<(), StoreError>,
+        save: impl FnOnce(&mut StoreMetadata) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.flush(|state| match state.write_error(0) {
-            None => save(&mut state.durable.facts),
+            None => save(&mut state.durable.metadata),
             Some(cause) => {
-                let fault = Fault::disk("writing facts", Path::new(PATH), cause);
-                Err(self.intake.fail(fault))
+                let fault = StoreFault::disk("writing facts", Path::new(PATH), cause);
+                Err(self.log_queue.fail(fault))
             }
         })
         .await
@@ -76,6 +74,6 @@ impl Host {
         let span = self.latency.max.saturating_sub(self.latency.min);
         let slowdown = self.disk.lock().slowdown;
         sleep(slowdown + self.latency.min + span.mul_f64(entropy::random_fraction())).await;
-        self.disk.ready(&self.intake).await;
+        self.disk.ready(&self.log_queue).await;
     }
 }

@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::error::{Fault, OpenError, StoreError};
-use crate::facts::Facts;
+use crate::error::{OpenError, StoreError, StoreFault};
 use crate::identity::Identity;
-use crate::intake::{Intake, Work};
+use crate::log_queue::{LogQueue, WriterAction};
+use crate::metadata::StoreMetadata;
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
 use crate::stats::{Flushes, StoreStats};
 use crate::store::{Done, Entry, LogState, Store, Vote};
@@ -44,24 +44,22 @@ impl MemoryStore {
     /// Opens a store on the disk and increments its boot count. Must be called inside a tokio runtime, which
     /// runs the flushes.
     ///
-    /// Dropping the store without calling [`Store::close`] simulates a crash.
-    ///
-    /// # Errors
+    /// Dropping the store without calling [`Store::close`] simulates a crash. Fails with
     /// [`OpenError::Locked`] while another store has the disk open.
     pub fn open(disk: &MemoryDisk, latency: MemoryLatency) -> Result<Self, OpenError> {
         let mut state = disk.lock();
-        if state.user.is_some() {
+        if state.owner.is_some() {
             let path = disk::PATH.into();
             return Err(OpenError::Locked { path, pid: None });
         }
-        state.durable.facts.boots += 1;
-        let intake = Arc::new(Intake::new(state.durable.log.clone(), 0, Flushes::default()));
-        state.user = Some(Arc::clone(&intake));
+        state.durable.metadata.boots += 1;
+        let log_queue = Arc::new(LogQueue::new(state.durable.log.clone(), 0, Flushes::default()));
+        state.owner = Some(Arc::clone(&log_queue));
         drop(state);
 
         let host = Host {
             disk: disk.clone(),
-            intake,
+            log_queue,
             latency,
         };
         let flusher = tokio::spawn(flush(host.clone()));
@@ -76,7 +74,7 @@ impl MemoryStore {
 impl Drop for MemoryStore {
     fn drop(&mut self) {
         self.flusher.abort();
-        if self.host.disk.lock().is_used_by(&self.host.intake) {
+        if self.host.disk.lock().is_owned_by(&self.host.log_queue) {
             self.host.disk.crash();
         }
     }
@@ -84,20 +82,20 @@ impl Drop for MemoryStore {
 
 /// Flushes batches until the store is closed, fails or crashes.
 async fn flush(host: Host) {
-    let Host { disk, intake, .. } = &host;
+    let Host { disk, log_queue, .. } = &host;
     loop {
-        match intake.work().await {
-            Work::Stop => return,
-            Work::Close(committed) => {
+        match log_queue.next_action().await {
+            WriterAction::Stop => return,
+            WriterAction::Close(committed) => {
                 let mut state = disk.lock();
-                if state.is_used_by(intake) {
+                if state.is_owned_by(log_queue) {
                     state.durable.log.save_committed(committed);
-                    state.user = None;
+                    state.owner = None;
                 }
                 drop(state);
-                return intake.closed();
+                return log_queue.closed();
             }
-            Work::Batch(batch) => {
+            WriterAction::Batch(batch) => {
                 let began = Instant::now();
                 disk.lock().in_flight = Some(batch);
                 host.wait_for_latency().await;
@@ -112,9 +110,9 @@ async fn flush(host: Host) {
                 match written {
                     Ok(()) => {
                         let log_bytes = u64::try_from(log_bytes).unwrap_or(u64::MAX);
-                        intake.complete_batch(batch, began.elapsed(), log_bytes);
+                        log_queue.complete_batch(batch, began.elapsed(), log_bytes);
                     }
-                    Err(fault) => intake.fail_batch(batch, fault),
+                    Err(fault) => log_queue.fail_batch(batch, fault),
                 }
             }
         }
@@ -124,39 +122,43 @@ async fn flush(host: Host) {
 impl Store for MemoryStore {
     fn append(&self, entries: Vec<Entry>, done: Done) {
         self.host
-            .intake
+            .log_queue
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
     fn room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.host.intake.room())
+        Box::pin(self.host.log_queue.wait_for_capacity())
     }
 
     fn save_vote(&self, vote: Vote, done: Done) {
         self.host
-            .intake
+            .log_queue
             .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
 
     fn save_committed(&self, committed: Option<Position>) {
-        self.host.intake.save_committed(committed);
+        self.host.log_queue.save_committed(committed);
     }
 
     fn truncate_after(&self, last: Option<Position>, done: Done) {
-        self.host.intake.submit(done, |view, _| view.truncate_after(last));
+        self.host
+            .log_queue
+            .submit(done, |view, _| view.truncate_after(last));
     }
 
     fn purge_upto(&self, position: Position, done: Done) {
-        self.host.intake.submit(done, |view, _| view.purge_upto(position));
+        self.host
+            .log_queue
+            .submit(done, |view, _| view.purge_upto(position));
     }
 
     fn log_state(&self) -> LogState {
-        self.host.intake.log_state()
+        self.host.log_queue.log_state()
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
         Box::pin(async move {
-            match self.host.intake.read(from, to, bytes_max)? {
+            match self.host.log_queue.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
                 Err(_) => unreachable!("the simulated disk's tail holds every entry"),
             }
@@ -177,14 +179,14 @@ impl Store for MemoryStore {
         meta: SnapshotMeta,
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>> {
         Box::pin(async move {
-            self.host.intake.check_open()?;
+            self.host.log_queue.check_open()?;
             Ok(snapshots::writer(self.host.clone(), meta))
         })
     }
 
     fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>> {
         Box::pin(async move {
-            self.host.intake.check_open()?;
+            self.host.log_queue.check_open()?;
             let newest = self.host.disk.lock().durable.snapshot.clone();
             Ok(newest.map(|(snapshot, bytes)| snapshots::reader(self.host.clone(), snapshot, bytes)))
         })
@@ -192,19 +194,19 @@ impl Store for MemoryStore {
 
     fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>> {
         Box::pin(async move {
-            self.host.intake.check_open()?;
+            self.host.log_queue.check_open()?;
             Ok(self.inboxes.open(self.host.clone(), id))
         })
     }
 
-    fn facts(&self) -> Facts {
-        self.host.disk.lock().durable.facts.clone()
+    fn facts(&self) -> StoreMetadata {
+        self.host.disk.lock().durable.metadata.clone()
     }
 
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
             self.host
-                .save_fact(move |facts| facts.set_identity(identity).map(drop)),
+                .update_metadata(move |metadata| metadata.set_identity(identity).map(drop)),
         )
     }
 
@@ -215,25 +217,25 @@ impl Store for MemoryStore {
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
             self.host
-                .save_fact(move |facts| facts.add_membership(position, membership)),
+                .update_metadata(move |metadata| metadata.add_membership(position, membership)),
         )
     }
 
     fn stats(&self) -> StoreStats {
         StoreStats {
             snapshot_bytes: self.snapshot().map_or(0, |snapshot| snapshot.id.bytes),
-            ..self.host.intake.stats()
+            ..self.host.log_queue.stats()
         }
     }
 
-    fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
-        self.host.intake.fault()
+    fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {
+        self.host.log_queue.fault()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.host.intake.begin_closing();
-            self.host.intake.closed_or_failed().await;
+            self.host.log_queue.begin_closing();
+            self.host.log_queue.closed_or_failed().await;
         })
     }
 }

@@ -77,7 +77,7 @@ impl SnapshotReader for Reader {
 
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
         Box::pin(async move {
-            self.host.intake.check_open()?;
+            self.host.log_queue.check_open()?;
             if self.at_end {
                 return Ok(None);
             }
@@ -94,7 +94,7 @@ impl SnapshotReader for Reader {
 
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            self.host.intake.check_open()?;
+            self.host.log_queue.check_open()?;
             let from = usize::try_from(offset)
                 .unwrap_or(usize::MAX)
                 .min(self.bytes.len());

@@ -32,10 +32,8 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens a file and reads its header. Opening and iterating both block.
-    ///
-    /// # Errors
-    /// [`SnapshotError::Io`] when it cannot be read, another when it is no snapshot that this version reads.
+    /// Opens a file and reads its header. Opening and iterating both block. Fails with [`SnapshotError::Io`]
+    /// when it cannot be read, another when it is no snapshot that this version reads.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let opened = File::open(path).and_then(|file| {
             let found = file.metadata()?;

@@ -22,7 +22,6 @@ use super::trailer::{TRAILER_BYTES_MAX, Trailer};
 use crate::error::SnapshotError;
 use crate::limits::{MEMBERSHIP_BYTES_MAX, RECORD_BYTES_MAX};
 
-/// The format that this version writes, and the newest it reads.
 pub(crate) const FORMAT: u16 = 1;
 const MAGIC: &[u8; 8] = b"QRTESNAP";
 const BLOCK: u8 = 1;
@@ -68,10 +67,8 @@ impl Encoder {
         encoder
     }
 
-    /// Adds a record. Writes each completed block to `out`.
-    ///
-    /// # Errors
-    /// [`SnapshotError::RecordTooLarge`] beyond [`RECORD_BYTES_MAX`].
+    /// Adds a record. Writes each completed block to `out`. Fails with [`SnapshotError::RecordTooLarge`]
+    /// beyond [`RECORD_BYTES_MAX`].
     pub fn push(&mut self, record: &[u8], out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         if record.len() > RECORD_BYTES_MAX {
             return Err(SnapshotError::RecordTooLarge { bytes: record.len() });
@@ -149,14 +146,12 @@ impl Encoder {
     }
 }
 
-/// One frame of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
     Records(Vec<Bytes>),
     End(Snapshot),
 }
 
-/// Why a snapshot cannot be read.
 #[derive(Debug)]
 pub(crate) enum ReadError {
     /// The underlying reader failed.
@@ -227,7 +222,6 @@ impl<R: Read> FrameReader<R> {
         Ok(reader)
     }
 
-    /// The format of the file.
     pub(crate) fn format(&self) -> u16 {
         self.format
     }
@@ -363,7 +357,6 @@ fn split_records(body: &Bytes) -> Option<Vec<Bytes>> {
     Some(records)
 }
 
-/// Splits a length-prefixed byte string off the front.
 fn split_length_prefixed(rest: &mut Bytes) -> Option<Bytes> {
     if rest.len() < 4 {
         return None;
@@ -438,7 +431,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::view::sample::at;
+    use crate::log_view::sample::at;
 
     fn meta() -> SnapshotMeta {
         SnapshotMeta {

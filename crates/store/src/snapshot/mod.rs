@@ -21,24 +21,17 @@ pub use trailer::Trailer;
 /// Writes one snapshot. If it is dropped before `finish`, it leaves nothing behind.
 pub trait SnapshotWriter: Send {
     /// Adds records in order, and resolves when they are in the file. The disk store runs the iterator on its
-    /// own thread, so a large state, which takes seconds, does not occupy one of the caller's.
-    ///
-    /// # Errors
-    /// [`StoreError::Snapshot`]; the snapshot is lost, but the store keeps running.
+    /// own thread, so a large state, which takes seconds, does not occupy one of the caller's. the snapshot
+    /// is lost, but the store keeps running.
     fn write_all(&mut self, records: SnapshotRecords) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Adds a list of records, like [`Self::write_all`].
-    ///
-    /// # Errors
-    /// As [`Self::write_all`].
     fn write(&mut self, records: Vec<Bytes>) -> BoxFuture<'_, Result<(), StoreError>> {
         self.write_all(Box::new(records.into_iter()))
     }
 
-    /// Completes the snapshot. When this resolves, it is durable and is the store's newest snapshot.
-    ///
-    /// # Errors
-    /// [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when a newer one was installed
+    /// Completes the snapshot. When this resolves, it is durable and is the store's newest snapshot. Fails
+    /// with [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when a newer one was installed
     /// meanwhile.
     fn finish(self: Box<Self>, digest: Option<u64>) -> BoxFuture<'static, Result<Snapshot, StoreError>>;
 }
@@ -49,16 +42,11 @@ pub trait SnapshotReader: Send {
     fn snapshot(&self) -> &Snapshot;
 
     /// Reads the next records. Returns `None` after the last one, once the whole file has been verified.
-    ///
-    /// # Errors
-    /// [`StoreError::Fault`] when the file is damaged.
+    /// Fails with [`StoreError::Fault`] when the file is damaged.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>>;
 
     /// Reads up to `bytes_max` raw bytes at `offset`; the result is empty at the end. The receiver verifies
-    /// them.
-    ///
-    /// # Errors
-    /// [`StoreError::Fault`] when the file cannot be read.
+    /// them. Fails with [`StoreError::Fault`] when the file cannot be read.
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>>;
 }
 
@@ -67,19 +55,14 @@ pub trait SnapshotInbox: Send {
     /// Where the next chunk has to start.
     fn offset(&self) -> u64;
 
-    /// Writes a chunk. Returns the offset at which the next one must start.
-    ///
-    /// # Errors
-    /// [`StoreError::Snapshot`]: [`WrongOffset`](crate::SnapshotError::WrongOffset) leaves the inbox usable.
+    /// Writes a chunk. Returns the offset at which the next one must start. The inbox stays usable after
+    /// [`WrongOffset`](crate::SnapshotError::WrongOffset).
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>>;
 
     /// Verifies and installs the snapshot. When this resolves, it is durable and is the store's newest
-    /// snapshot.
-    ///
-    /// # Errors
-    /// [`SnapshotError::Damaged`](crate::SnapshotError::Damaged) when it is not what its id says; what
-    /// arrived is dropped then. [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when the
-    /// store has a newer one.
+    /// snapshot. Fails with [`SnapshotError::Damaged`](crate::SnapshotError::Damaged) when it is not what its
+    /// id says; what arrived is dropped then. [`SnapshotError::Superseded`](crate::SnapshotError::Superseded)
+    /// when the store has a newer one.
     fn finish(self: Box<Self>) -> BoxFuture<'static, Result<Snapshot, StoreError>>;
 }
 
@@ -106,7 +89,6 @@ pub(crate) fn check_chunk(
     Ok(())
 }
 
-/// Verifies a received snapshot against its id.
 pub(crate) fn check_received(id: SnapshotId, input: impl Read) -> Result<Snapshot, ReadError> {
     let snapshot = verify(input)?;
     match snapshot.id == id {

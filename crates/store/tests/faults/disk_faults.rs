@@ -20,12 +20,12 @@ pub(crate) const TESTS: &[Test] = &[
         run(full_for_a_snapshot())
     }),
     ("a_failing_disk_stops_the_store_once", || run(failing_disk())),
-    ("a_failing_disk_stops_the_facts_too", || run(failing_facts())),
+    ("a_failing_disk_stops_the_facts_too", || run(failing_metadata())),
     ("a_failing_disk_stops_a_store_that_receives_a_snapshot", || {
         run(failing_while_receiving())
     }),
-    ("a_read_only_disk_is_refused", || run(read_only_disk())),
-    ("a_disk_with_holes_is_refused", || run(disk_with_holes())),
+    ("a_read_only_disk_is_rejected", || run(read_only_disk())),
+    ("a_disk_with_holes_is_rejected", || run(disk_with_holes())),
 ];
 
 fn run(test: impl Future<Output = ()>) {
@@ -202,7 +202,7 @@ async fn failing_while_receiving() {
     store.close().await;
 }
 
-async fn failing_facts() {
+async fn failing_metadata() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small()).await.unwrap();

@@ -11,12 +11,11 @@ use std::time::Duration;
 
 use crate::support::small;
 use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
-use crate::trials::Test;
+use crate::trials::{Test, runtime};
 use quorate_store::{DiskOptions, DiskStore, Store};
 
 const DIRECTORY: &str = "QUORATE_TEST_KILL_DIRECTORY";
 const ROUNDS: usize = 25;
-/// The longest wait for one acknowledgement.
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const TESTS: &[Test] = &[("nothing_acknowledged_is_lost_by_kill_9", kill_rounds)];
@@ -34,14 +33,6 @@ fn options() -> DiskOptions {
         0 => small(),
         _ => DiskOptions::default(),
     }
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_time()
-        .build()
-        .unwrap()
 }
 
 fn write_until_killed(directory: &Path) -> ! {

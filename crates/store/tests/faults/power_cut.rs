@@ -15,13 +15,13 @@ use std::time::Duration;
 use crate::support::device::Device;
 use crate::support::workload::{Acknowledged, KINDS, run_workload, verify};
 use crate::support::{at, small};
-use crate::trials::Test;
+use crate::trials::{Test, runtime};
 use bytes::Bytes;
 use quorate_store::{DiskOptions, DiskStore, Store};
 
 pub(crate) const TESTS: &[Test] = &[
     ("nothing_acknowledged_is_lost_by_a_power_cut", power_cuts),
-    ("facts_survive_when_nothing_else_is_flushed", facts_alone),
+    ("facts_survive_when_nothing_else_is_flushed", metadata_alone),
     ("a_first_boot_survives_a_power_cut_at_any_moment", first_boots),
     ("control_plain_sled_loses_acknowledged_writes", plain_sled_loses),
     (
@@ -39,14 +39,6 @@ fn rounds(default: u64) -> u64 {
 
 fn random_ms(from: u64, to: u64) -> Duration {
     Duration::from_millis(from + quorate_host::entropy::random_u64() % (to - from))
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_time()
-        .build()
-        .unwrap()
 }
 
 fn power_cuts() {
@@ -101,8 +93,8 @@ fn power_cuts() {
     assert!(acknowledged.get(KINDS[0]) > Some(1000), "too little was written");
 }
 
-/// Writes only facts, because log flushes would also make the file system's journal durable.
-fn facts_alone() {
+/// Writes only metadata, because log flushes would also make the file system's journal durable.
+fn metadata_alone() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
     for round in 1..=rounds(6) {
@@ -125,13 +117,13 @@ fn facts_alone() {
         device.power_on();
         runtime().block_on(async {
             let store = DiskStore::open(&path, small()).await.unwrap();
-            let facts = store.facts();
-            let found = facts
+            let metadata = store.facts();
+            let found = metadata
                 .memberships
                 .last()
-                .map(|fact| (fact.position, fact.membership.as_ref()));
+                .map(|record| (record.position, record.membership.as_ref()));
             assert_eq!(found, Some((last, &b"last"[..])), "round {round}");
-            assert_eq!(facts.boots, 2 * round, "round {round}");
+            assert_eq!(metadata.boots, 2 * round, "round {round}");
             store.close().await;
         });
     }

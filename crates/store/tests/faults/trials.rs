@@ -9,7 +9,6 @@ use libtest_mimic::{Failed, Trial};
 /// Far longer than any of these tests, which take seconds.
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A test's name and body.
 pub(crate) type Test = (&'static str, fn());
 
 /// Converts the tests to trials. They are ignored if `unavailable` gives a reason.
@@ -43,4 +42,12 @@ fn run_with_timeout(test: fn()) {
     });
     test();
     drop(running);
+}
+
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_time()
+        .build()
+        .unwrap()
 }

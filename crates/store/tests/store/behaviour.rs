@@ -45,7 +45,7 @@ behaviours! {
     a_newer_snapshot_does_not_disturb_open_readers
     an_older_snapshot_never_replaces_a_newer_one
     an_unfinished_snapshot_leaves_nothing
-    a_record_beyond_the_limit_is_refused
+    a_record_beyond_the_limit_is_rejected
     a_snapshot_transfer_resumes
     an_inbox_rejects_misplaced_chunks
     a_damaged_transfer_is_dropped_and_can_begin_again
@@ -377,7 +377,7 @@ async fn an_unfinished_snapshot_leaves_nothing(storage: Storage) {
     assert_eq!(storage.open().await.snapshot(), None);
 }
 
-async fn a_record_beyond_the_limit_is_refused(storage: Storage) {
+async fn a_record_beyond_the_limit_is_rejected(storage: Storage) {
     let store = storage.open().await;
     let mut writer = store.create_snapshot(crate::support::meta(None)).await.unwrap();
     let huge = Bytes::from(vec![0; limits::RECORD_BYTES_MAX + 1]);
@@ -553,12 +553,12 @@ async fn memberships_are_remembered(storage: Storage) {
     for _ in 0..2 {
         store.close().await;
         let store = storage.open().await;
-        let facts = store.facts().memberships;
-        let positions: Vec<Position> = facts.iter().map(|fact| fact.position).collect();
+        let metadata = store.facts().memberships;
+        let positions: Vec<Position> = metadata.iter().map(|record| record.position).collect();
         let want: Vec<Position> = (8..39).map(|n| at(1, n)).chain([at(2, 39)]).collect();
         assert_eq!(positions, want);
-        assert_eq!(facts[0].membership, membership(8));
-        assert_eq!(facts[31].membership, membership(7));
+        assert_eq!(metadata[0].membership, membership(8));
+        assert_eq!(metadata[31].membership, membership(7));
         store.close().await;
     }
 }
@@ -576,5 +576,4 @@ async fn stats_count_flushes(storage: Storage) {
     );
     assert_eq!((stats.oldest_unfinished, stats.queue_bytes), (None, 0));
     assert!(stats.log_bytes >= 10 * 24, "{stats:?}");
-    let _: &dyn Store = store.as_ref();
 }

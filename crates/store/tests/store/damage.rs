@@ -91,7 +91,7 @@ fn files(dir: &Path, end: &str) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_refused() {
+async fn a_damaged_log_is_rejected() {
     let dir = sample(None).await;
     let chunks = files(&dir.path().join("log"), ".wal");
     assert!(chunks.len() >= 3, "{chunks:?}");
@@ -139,7 +139,7 @@ async fn entry_damaged_while_the_store_runs_is_a_fault() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_is_refused_when_the_log_needs_it() {
+async fn a_damaged_snapshot_is_rejected_when_the_log_needs_it() {
     let dir = sample(Some(9)).await;
     let snapshot = files(&dir.path().join("snapshots"), ".snap").pop().unwrap();
     let bytes = fs::metadata(&snapshot).unwrap().len();
@@ -190,7 +190,7 @@ async fn damaged_snapshot_is_set_aside_when_the_log_covers_it() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_is_refused_when_the_log_ends_before_it() {
+async fn a_damaged_snapshot_is_rejected_when_the_log_ends_before_it() {
     // A leader's snapshot was installed, and the power failed before the log was purged.
     let dir = sample(None).await;
     let store = open(dir.path()).await.unwrap();
@@ -254,7 +254,7 @@ async fn snapshot_files_left_by_a_crash_are_removed() {
 }
 
 #[tokio::test]
-async fn a_damaged_identity_is_refused_and_a_missing_one_is_written_again() {
+async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
     let dir = sample(None).await;
     let path = dir.path().join("IDENTITY");
     let text = fs::read(&path).unwrap();
@@ -277,7 +277,7 @@ async fn a_damaged_identity_is_refused_and_a_missing_one_is_written_again() {
 }
 
 #[tokio::test]
-async fn directories_that_were_mixed_up_are_refused() {
+async fn directories_that_were_mixed_up_are_rejected() {
     let (one, other) = (sample(None).await, tempfile::tempdir().unwrap());
     let store = open(other.path()).await.unwrap();
     store.save_identity(identity(&*store, 2)).await.unwrap();
@@ -293,9 +293,9 @@ async fn directories_that_were_mixed_up_are_refused() {
 #[tokio::test]
 async fn a_sled_that_does_not_open_is_rebuilt_from_its_copies() {
     let dir = sample(Some(9)).await;
-    let facts = dir.path().join("facts.sled");
-    fs::write(facts.join("conf"), b"not a configuration").unwrap();
-    fs::write(facts.join("db"), vec![9; 100_000]).unwrap();
+    let metadata = dir.path().join("facts.sled");
+    fs::write(metadata.join("conf"), b"not a configuration").unwrap();
+    fs::write(metadata.join("db"), vec![9; 100_000]).unwrap();
     let store = open(dir.path()).await.unwrap();
     assert_eq!(
         (store.facts().identity, store.facts().boots),
@@ -304,7 +304,7 @@ async fn a_sled_that_does_not_open_is_rebuilt_from_its_copies() {
     assert_eq!(store.snapshot().unwrap().id.last, Some(at(1, 9)));
     store.close().await;
     assert!(dir.path().join("facts.sled.damaged-1").exists());
-    fs::remove_dir_all(&facts).unwrap();
+    fs::remove_dir_all(&metadata).unwrap();
     let store = open(dir.path()).await.unwrap();
     assert_eq!(
         (store.facts().identity, store.facts().boots),
@@ -313,7 +313,7 @@ async fn a_sled_that_does_not_open_is_rebuilt_from_its_copies() {
 }
 
 #[tokio::test]
-async fn data_without_any_identity_are_refused() {
+async fn data_without_any_identity_are_rejected() {
     let dir = sample(None).await;
     fs::remove_file(dir.path().join("IDENTITY")).unwrap();
     fs::remove_dir_all(dir.path().join("facts.sled")).unwrap();

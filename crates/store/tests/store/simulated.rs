@@ -38,7 +38,7 @@ async fn crash_loses_unacknowledged_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crash_loses_partial_snapshots_and_unsaved_facts() {
+async fn crash_loses_partial_snapshots_and_unsaved_metadata() {
     let disk = MemoryDisk::new();
     let store = storage(&disk).open().await;
     write_snapshot(&store, Some(at(1, 1)), &records(500))

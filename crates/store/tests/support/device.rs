@@ -175,11 +175,12 @@ fn command(name: &str, options: &[&str], paths: &[&Path]) -> Result<(), String> 
         .args(paths)
         .output()
         .map_err(|error| format!("{name}: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "{name}: {}",
             String::from_utf8_lossy(&output.stderr).trim()
-        )),
+        ))
     }
 }

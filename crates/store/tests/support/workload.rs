@@ -112,12 +112,15 @@ fn record_count(index: u64) -> usize {
 
 /// Checks that every acknowledged write is present, intact and in order, and that any later write is intact.
 pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Result<(), String> {
-    let at_least = |kind, found: Option<u64>| match found >= acknowledged.get(kind) {
-        true => Ok(()),
-        false => Err(format!(
-            "{kind:?}: found {found:?} of {:?}",
-            acknowledged.get(kind)
-        )),
+    let at_least = |kind, found: Option<u64>| {
+        if found >= acknowledged.get(kind) {
+            Ok(())
+        } else {
+            Err(format!(
+                "{kind:?}: found {found:?} of {:?}",
+                acknowledged.get(kind)
+            ))
+        }
     };
     let state = store.log_state();
     at_least(Kind::Append, state.last.map(|last| last.index.0))?;
@@ -152,6 +155,6 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
     let memberships = store.facts().memberships;
     at_least(
         Kind::Membership,
-        memberships.last().map(|fact| fact.position.index.0),
+        memberships.last().map(|record| record.position.index.0),
     )
 }

@@ -13,7 +13,7 @@ use rustls::{
 };
 
 use super::*;
-use crate::material::H2;
+use crate::configs::H2;
 use crate::{ClientPortSettings, ClientPortTls};
 
 fn files(paths: &Paths) -> ReplicaFiles {
@@ -31,7 +31,7 @@ fn load(files: &ReplicaFiles) -> Result<(), TlsError> {
 
 #[test]
 fn invalid_file_content_is_reported_in_one_line() {
-    let authority = Authority::new("house");
+    let authority = Authority::new("cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let good = || authority.write(directory.path(), &CertificateOptions::LOOPBACK);
     let issue = |change: fn(CertificateOptions<'static>) -> CertificateOptions<'static>| {
@@ -44,7 +44,7 @@ fn invalid_file_content_is_reported_in_one_line() {
     let truncated = valid.cert.as_bytes()[..valid.cert.len() / 2].to_vec();
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
     let no_certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    let other = Authority::new("another house").pem();
+    let other = Authority::new("another cluster").pem();
     type Case<'a> = (&'a str, fn(&Paths) -> &Path, Vec<u8>, &'a str);
     let cases: Vec<Case<'_>> = vec![
         (
@@ -185,77 +185,28 @@ fn invalid_file_content_is_reported_in_one_line() {
 
 #[test]
 fn bad_path_is_reported_with_the_file_to_fix() {
-    let authority = Authority::new("house");
+    let authority = Authority::new("cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let good = files(&authority.write(directory.path(), &CertificateOptions::LOOPBACK));
     let missing = directory.path().join("missing.pem");
     let cases = [
-        (
-            ReplicaFiles {
-                cert: missing.clone(),
-                ..good.clone()
-            },
-            File::Certificate,
-            "No such file",
-        ),
-        (
-            ReplicaFiles {
-                key: missing.clone(),
-                ..good.clone()
-            },
-            File::Key,
-            "No such file",
-        ),
-        (
-            ReplicaFiles {
-                ca: missing.clone(),
-                ..good.clone()
-            },
-            File::Ca,
-            "No such file",
-        ),
-        (
-            ReplicaFiles {
-                client_ca: Some(missing),
-                ..good.clone()
-            },
-            File::ClientCa,
-            "No such file",
-        ),
-        (
-            ReplicaFiles {
-                key: directory.path().to_owned(),
-                ..good.clone()
-            },
-            File::Key,
-            "is not a file",
-        ),
-        (
-            ReplicaFiles {
-                ca: "/dev/zero".into(),
-                ..good.clone()
-            },
-            File::Ca,
-            "is not a file",
-        ),
-        (
-            ReplicaFiles {
-                client_ca: Some(good.key.clone()),
-                ..good.clone()
-            },
-            File::ClientCa,
-            "holds no certificate",
-        ),
-        (
-            ReplicaFiles {
-                cert: "".into(),
-                ..good
-            },
-            File::Certificate,
-            "No such file",
-        ),
+        (File::Certificate, missing.clone(), "No such file"),
+        (File::Key, missing.clone(), "No such file"),
+        (File::Ca, missing.clone(), "No such file"),
+        (File::ClientCa, missing, "No such file"),
+        (File::Key, directory.path().to_owned(), "is not a file"),
+        (File::Ca, "/dev/zero".into(), "is not a file"),
+        (File::ClientCa, good.key.clone(), "holds no certificate"),
+        (File::Certificate, "".into(), "No such file"),
     ];
-    for (files, file, want) in cases {
+    for (file, path, want) in cases {
+        let mut files = good.clone();
+        match file {
+            File::Certificate => files.cert = path,
+            File::Key => files.key = path,
+            File::Ca => files.ca = path,
+            File::ClientCa => files.client_ca = Some(path),
+        }
         let error = load(&files).expect_err(want);
         assert_eq!(error.file(), file);
         assert!(error.line().contains(want), "{}", error.line());
@@ -264,7 +215,7 @@ fn bad_path_is_reported_with_the_file_to_fix() {
 
 #[test]
 fn certificate_that_peers_would_reject_fails_to_load() {
-    let authority = Authority::new("house");
+    let authority = Authority::new("cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let cases = [
         (
@@ -410,7 +361,7 @@ fn handshake(
 
 #[test]
 fn clients_may_use_tls_12_but_replicas_may_not() {
-    let authority = Authority::new("house");
+    let authority = Authority::new("cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let paths = authority.write(directory.path(), &CertificateOptions::LOOPBACK);
     let mutual = ReplicaFiles {

@@ -9,8 +9,8 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 
 use super::*;
+use crate::configs::{client_verifier, roots, server_verifier};
 use crate::error::File;
-use crate::material::{client_verifier, roots, server_verifier};
 use crate::pem::Content;
 use crate::provider::provider;
 

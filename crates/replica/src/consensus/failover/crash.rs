@@ -1,7 +1,7 @@
 //! The fast election: reports a crashed or silent leader to the other voters, and elects when a majority
 //! agrees.
 //!
-//! [`super::witness`] makes the decision. The election is openraft's leadership transfer, started on behalf
+//! [`super::failure_reports`] makes the decision. The election is openraft's leadership transfer, started on behalf
 //! of the failed leader: `handle_transfer_leader` ends this replica's lease and, on the candidate, starts an
 //! ordinary election. It does nothing once the vote has changed, so a late decision is harmless.
 
@@ -18,9 +18,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::failure_reports::{Decision, FailureReports, Report};
 use super::observations::Observations;
 use super::timeline::Timeline;
-use super::witness::{Decision, Report, Witnesses};
 use crate::base::leadership::Step;
 use crate::base::profile::Timing;
 use crate::consensus::raft::instance::{Raft, current_vote, effective, name_of};
@@ -61,11 +61,11 @@ impl CrashElection {
     /// Watches for the leader's failure until `stop`.
     pub(crate) async fn run(self, mut reports: mpsc::Receiver<DownReport>, stop: CancellationToken) {
         let started = Instant::now();
-        let mut witnesses = Witnesses::new(self.me);
+        let mut tally = FailureReports::new(self.me);
         let mut changes = self.observed.subscribe();
         let mut tasks = JoinSet::new();
         loop {
-            let waits_until = witnesses.waits_until().map(|until| started + until);
+            let waits_until = tally.waits_until().map(|until| started + until);
             tokio::select! {
                 () = changes.changed() => {}
                 () = at(waits_until) => {}
@@ -81,7 +81,7 @@ impl CrashElection {
                     // leader.
                     if self.observed.boot_of(leader_term).is_none_or(|known| known == boot) {
                         let valid_for = self.valid_for(is_suspicion);
-                        witnesses.report(started.elapsed(), Report { from, leader_term, last, valid_for });
+                        tally.report(started.elapsed(), Report { from, leader_term, last, valid_for });
                     }
                 }
                 Some(_) = tasks.join_next() => continue,
@@ -93,12 +93,12 @@ impl CrashElection {
             };
             let Some(leader_term) = leader_term_of(&vote).filter(|leader_term| leader_term.leader != self.me)
             else {
-                witnesses.stop_waiting();
+                tally.stop_waiting();
                 continue;
             };
-            self.witness(leader_term, started.elapsed(), &mut witnesses, &mut tasks);
+            self.report_own_evidence(leader_term, started.elapsed(), &mut tally, &mut tasks);
             let (voter_sets, _) = self.voters();
-            if let Some(decision) = witnesses.decide(started.elapsed(), leader_term, &voter_sets) {
+            if let Some(decision) = tally.decide(started.elapsed(), leader_term, &voter_sets) {
                 self.act(decision, &mut tasks).await;
             }
         }
@@ -115,11 +115,11 @@ impl CrashElection {
     }
 
     /// Reports this replica's own evidence about the leader, or withdraws it.
-    fn witness(
+    fn report_own_evidence(
         &self,
         leader_term: LeaderTerm,
         now: Duration,
-        witnesses: &mut Witnesses,
+        tally: &mut FailureReports,
         tasks: &mut JoinSet<()>,
     ) {
         let has_crashed = self.observed.leader_is_dead(leader_term);
@@ -127,12 +127,12 @@ impl CrashElection {
         let boot = self.observed.boot_of(leader_term);
         let Some(boot) = boot.filter(|_| has_crashed || self.observed.is_silent(leader_term)) else {
             if !is_bound {
-                witnesses.withdraw_ours();
+                tally.withdraw_ours();
             }
             return;
         };
         let is_new_crash = has_crashed && self.observed.died() != Some(leader_term);
-        if witnesses.have_reported(now, leader_term) && !is_new_crash {
+        if tally.have_reported(now, leader_term) && !is_new_crash {
             return;
         }
         if is_new_crash || !(has_crashed || is_bound) {
@@ -153,7 +153,7 @@ impl CrashElection {
         }
         let valid_for = self.valid_for(!has_crashed);
         let last = self.store.log_state().last;
-        witnesses.report(
+        tally.report(
             now,
             Report {
                 from: self.me,

@@ -10,14 +10,14 @@
 //! report can therefore cost an election, but never an entry or a stale read (docs/safety.md).
 //!
 //! Two rules limit needless elections. A replica acts only on reports from a majority, including its own
-//! ([`witness`]). And a voter sets its leader lease aside only on its own evidence ([`vote_gate`]).
+//! ([`failure_reports`]). A voter sets its leader lease aside only on its own evidence ([`vote_gate`]).
 
 pub(crate) mod crash;
 pub(crate) mod detector;
 pub(crate) mod disk_check;
+pub(crate) mod failure_reports;
 pub(crate) mod observations;
 pub(crate) mod quorum_check;
 pub(crate) mod timeline;
 pub(crate) mod transfer;
 pub(crate) mod vote_gate;
-pub(crate) mod witness;

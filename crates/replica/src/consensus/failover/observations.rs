@@ -16,7 +16,6 @@ use super::vote_gate::VoterState;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::term::LeaderTerm;
 
-/// The number of leadership transfers that are remembered.
 const TRANSFERS_KEPT: usize = 8;
 
 /// What this replica has seen of the leader.
@@ -120,7 +119,6 @@ impl Observations {
         newest.find(|(from, _)| from.leader == leader).copied()
     }
 
-    /// Records that this replica has its own evidence of the leader's crash.
     pub(crate) fn record_crash(&self, leader_term: LeaderTerm) {
         self.state().died = Some(leader_term);
     }
@@ -174,7 +172,6 @@ impl Observations {
         })
     }
 
-    /// Whether this replica's liveness link to `node` is up.
     pub(crate) fn is_linked(&self, node: NodeId) -> bool {
         self.peer_table.peer(node).linked.is_some()
     }
@@ -271,7 +268,7 @@ mod tests {
         let here = SocketAddr::from(([127, 0, 0, 1], 1));
         for event in [
             LinkEvent::Hello(boot, here),
-            LinkEvent::Broke,
+            LinkEvent::Disconnected,
             LinkEvent::Refused(here),
         ] {
             peer_table.observe(LEADER, event);

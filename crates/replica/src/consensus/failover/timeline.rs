@@ -32,12 +32,10 @@ impl Timeline {
         }
     }
 
-    /// The steps so far, in order of time.
     pub(crate) fn steps(&self) -> Vec<(Step, u64)> {
         self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Clears the steps for the next failover.
     pub(crate) fn clear(&self) {
         self.steps.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }

@@ -85,7 +85,6 @@ impl Transfers {
     }
 }
 
-/// The task that carries transfers out.
 pub(crate) struct TransferTask {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,

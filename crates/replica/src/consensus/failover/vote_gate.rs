@@ -30,7 +30,6 @@ pub(crate) struct VoterState {
     pub(crate) silence_left: Duration,
 }
 
-/// How to treat a vote request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoteDecision {
     /// Pass it to Raft, with this value of the flag.
@@ -78,13 +77,13 @@ mod tests {
         #[test]
         fn trusting_the_candidate_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, whose_word_counts));
+            let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, which_reports_count));
             assert!(result.is_err());
         }
     }
 
     #[test]
-    fn whose_word_counts() {
+    fn which_reports_count() {
         let idle = VoterState {
             follows: Some(LEADER_TERM),
             leader_has_failed: false,

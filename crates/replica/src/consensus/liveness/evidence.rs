@@ -15,7 +15,7 @@ pub(crate) struct Evidence {
     link: Link,
     dead: Option<BootId>,
     /// The last dial timed out or found the host unreachable.
-    is_unanswered: bool,
+    lacks_response: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,13 +29,12 @@ enum Link {
     Broken(BootId, SocketAddr),
 }
 
-/// Something that happened on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LinkEvent {
     /// This process sent its hello from this address.
     Hello(BootId, SocketAddr),
     /// The established link ended: end of file, reset, or no echo.
-    Broke,
+    Disconnected,
     /// This address refused a connection.
     Refused(SocketAddr),
     /// A dial or its handshake timed out, or the host is unreachable.
@@ -54,11 +53,11 @@ pub(crate) enum Change {
 impl Evidence {
     /// Updates the state with an event.
     pub(crate) fn observe(&mut self, event: LinkEvent) -> Option<Change> {
-        self.is_unanswered = event == LinkEvent::Unanswered;
+        self.lacks_response = event == LinkEvent::Unanswered;
         match event {
             LinkEvent::Unanswered => None,
             LinkEvent::Hello(boot, address) => self.on_hello(boot, address),
-            LinkEvent::Broke => {
+            LinkEvent::Disconnected => {
                 if let Link::Up(boot, address) = self.link {
                     self.link = Link::Broken(boot, address);
                 }
@@ -102,7 +101,7 @@ impl Evidence {
     pub(crate) fn is_silent(&self) -> bool {
         match self.link {
             Link::Broken(..) => true,
-            Link::None => self.is_unanswered && self.dead.is_none(),
+            Link::None => self.lacks_response && self.dead.is_none(),
             Link::Up(..) => false,
         }
     }
@@ -127,7 +126,7 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::Change::{Died, Returned};
-    use super::LinkEvent::{Broke, Hello, Refused};
+    use super::LinkEvent::{Disconnected, Hello, Refused};
     use super::*;
 
     const A: BootId = BootId(0xa);
@@ -149,8 +148,8 @@ mod tests {
             (&[unanswered], true),
             (&[unanswered, refused], false),
             (&[unanswered, up], false),
-            (&[up, Broke], true),
-            (&[up, Broke, refused, unanswered], false),
+            (&[up, Disconnected], true),
+            (&[up, Disconnected, refused, unanswered], false),
         ];
         for (events, want) in cases {
             let mut evidence = Evidence::default();
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_each_history_proves() {
+    fn each_event_history_gives_the_right_evidence() {
         let (here, elsewhere) = (here(), elsewhere());
         let cases: &[(&str, &[LinkEvent], &[Option<Change>], Option<BootId>)] = &[
             (
@@ -173,19 +172,19 @@ mod tests {
             ),
             (
                 "a broken link alone proves nothing",
-                &[Hello(A, here), Broke],
+                &[Hello(A, here), Disconnected],
                 &[None, None],
                 None,
             ),
             (
                 "broken, then refused at the same address: dead",
-                &[Hello(A, here), Broke, Refused(here)],
+                &[Hello(A, here), Disconnected, Refused(here)],
                 &[None, None, Some(Died(A))],
                 Some(A),
             ),
             (
                 "refused at another address: the name moved, the process may be alive",
-                &[Hello(A, here), Broke, Refused(elsewhere)],
+                &[Hello(A, here), Disconnected, Refused(elsewhere)],
                 &[None, None, None],
                 None,
             ),
@@ -197,25 +196,25 @@ mod tests {
             ),
             (
                 "the same process reconnects: a network glitch",
-                &[Hello(A, here), Broke, Hello(A, here)],
+                &[Hello(A, here), Disconnected, Hello(A, here)],
                 &[None, None, None],
                 None,
             ),
             (
                 "another process at the same address: the old one is dead",
-                &[Hello(A, here), Broke, Hello(B, here)],
+                &[Hello(A, here), Disconnected, Hello(B, here)],
                 &[None, None, Some(Died(A))],
                 Some(A),
             ),
             (
                 "another process elsewhere: the old one may be alive",
-                &[Hello(A, here), Broke, Hello(B, elsewhere)],
+                &[Hello(A, here), Disconnected, Hello(B, elsewhere)],
                 &[None, None, None],
                 None,
             ),
             (
                 "a process that counted as dead responds: withdrawn",
-                &[Hello(A, here), Broke, Refused(here), Hello(A, here)],
+                &[Hello(A, here), Disconnected, Refused(here), Hello(A, here)],
                 &[None, None, Some(Died(A)), Some(Returned(A))],
                 None,
             ),
@@ -223,7 +222,7 @@ mod tests {
                 "a crash is reported once",
                 &[
                     Hello(A, here),
-                    Broke,
+                    Disconnected,
                     Refused(here),
                     Refused(here),
                     Hello(B, here),
@@ -235,10 +234,10 @@ mod tests {
                 "the successor dies, too",
                 &[
                     Hello(A, here),
-                    Broke,
+                    Disconnected,
                     Refused(here),
                     Hello(B, here),
-                    Broke,
+                    Disconnected,
                     Refused(here),
                 ],
                 &[None, None, Some(Died(A)), None, None, Some(Died(B))],

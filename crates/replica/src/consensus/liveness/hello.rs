@@ -13,14 +13,11 @@ use super::Identity;
 
 /// First bytes of every hello.
 pub(super) const MAGIC: [u8; 8] = *b"QUORLIVE";
-/// Version of this exchange.
 const VERSION: u32 = 1;
-/// Length of a hello.
 pub(crate) const HELLO_BYTES: usize = 64;
 /// Length of an echo frame: a kind and a number.
 pub(crate) const FRAME_BYTES: usize = 9;
 
-/// Why bytes are not a valid hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
     /// The connection uses another protocol.
@@ -58,7 +55,6 @@ pub(crate) fn encode_hello(identity: &Identity) -> [u8; HELLO_BYTES] {
     bytes
 }
 
-/// Reads a hello.
 pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloError> {
     let word = |at: usize| u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes[..8] != MAGIC {
@@ -79,7 +75,6 @@ pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloE
     })
 }
 
-/// Writes a frame.
 pub(crate) fn encode_frame(frame: Frame) -> [u8; FRAME_BYTES] {
     let (kind, number) = match frame {
         Frame::Probe(number) => (1, number),

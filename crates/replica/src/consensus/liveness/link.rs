@@ -25,7 +25,6 @@ use super::peer_table::PeerTable;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A link without an echo for this long is closed and redialled. That proves nothing about the peer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The timeout of a dial, and of its handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout of the first dial after a break, plus a few round trips. It doubles with each further dial.
 /// Linux silently drops a SYN that arrives while a dying process's listener is being closed, and resends it
@@ -141,7 +140,6 @@ impl Link {
         theirs.cluster == self.me.cluster && theirs.node == self.peer.node
     }
 
-    /// Updates the peer's addresses from the membership.
     fn refresh_addresses(&mut self) {
         let members = self.members.borrow();
         if let Some(now) = members.iter().find(|member| member.node == self.peer.node) {
@@ -197,7 +195,7 @@ impl Link {
         self.record(LinkEvent::Hello(theirs.boot, address));
         let ended = self.echo(stream).await;
         tracing::debug!(peer = %self.peer, %address, %ended, "liveness link ended");
-        self.record(LinkEvent::Broke);
+        self.record(LinkEvent::Disconnected);
     }
 
     fn record(&self, event: LinkEvent) {

@@ -58,12 +58,12 @@ impl Locator {
         if linked.is_empty() {
             self.resolve_service(&lost).await;
         } else {
-            join_all(linked.iter().map(|member| self.ask(member))).await;
+            join_all(linked.iter().map(|member| self.locate(member))).await;
         }
     }
 
     /// Takes the addresses that `member` has verified as hints.
-    async fn ask(&self, member: &Member) {
+    async fn locate(&self, member: &Member) {
         let Ok(peer) = self.peers.get(member) else {
             return;
         };

@@ -23,7 +23,6 @@ mod shared_port;
 
 use quorate_types::{BootId, ClusterId, NodeId};
 
-/// The identity that a replica sends in its hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,

@@ -49,14 +49,12 @@ struct Peer {
     feature_level_max: Option<u32>,
 }
 
-/// What is known of one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PeerView {
     /// The process that the link is connected to, if it is up.
     pub(crate) linked: Option<BootId>,
     /// Median of the recent round trips.
     pub(crate) round_trip: Option<Duration>,
-    /// The highest feature level that its binary knows.
     pub(crate) feature_level_max: Option<u32>,
 }
 
@@ -103,7 +101,6 @@ impl PeerTable {
         self.state().peers.get(&peer)?.evidence.dial_first()
     }
 
-    /// Records a round trip on the link to `peer`.
     pub(crate) fn round_trip(&self, peer: NodeId, took: Duration) {
         let mut state = self.state();
         let peer = state.peers.entry(peer).or_default();
@@ -141,7 +138,6 @@ impl PeerTable {
         self.probed.subscribe()
     }
 
-    /// Records the highest feature level that `peer` supports.
     pub(crate) fn feature_level(&self, peer: NodeId, level_max: u32) {
         self.state().peers.entry(peer).or_default().feature_level_max = Some(level_max);
     }
@@ -175,7 +171,6 @@ impl PeerTable {
             .is_some_and(|peer| peer.evidence.is_silent())
     }
 
-    /// What is known of `peer`.
     pub(crate) fn peer(&self, peer: NodeId) -> PeerView {
         let state = self.state();
         let Some(peer) = state.peers.get(&peer) else {
@@ -230,7 +225,7 @@ mod tests {
         let (first, second) = (peer_table.open(boot), peer_table.open(boot));
         for event in [
             LinkEvent::Hello(boot, here),
-            LinkEvent::Broke,
+            LinkEvent::Disconnected,
             LinkEvent::Refused(here),
         ] {
             peer_table.observe(peer, event);

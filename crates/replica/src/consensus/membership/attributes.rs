@@ -26,7 +26,6 @@ pub(crate) fn wanted(stored: &Member, configured: &MemberConfig, etcd_membership
     wanted
 }
 
-/// Whether the leader has to write `wanted`.
 pub(crate) fn needs_write(view: &View, wanted: &Member) -> Result<bool, MemberError> {
     let stored = view.members.get(&wanted.node);
     let stored = stored.ok_or(MemberError::NotMember(wanted.node))?;

@@ -28,11 +28,14 @@ pub(crate) fn to_change(change: &MemberChange) -> wire::ChangeMembersRequest {
 }
 
 pub(crate) fn from_change(request: wire::ChangeMembersRequest) -> Result<MemberChange, Status> {
-    let nodes = |ids: Vec<u64>| match ids.len() > NODES_MAX {
-        true => Err(Status::invalid_argument(format!(
-            "a membership change may name at most {NODES_MAX} nodes"
-        ))),
-        false => Ok(ids.into_iter().map(NodeId).collect()),
+    let nodes = |ids: Vec<u64>| {
+        if ids.len() > NODES_MAX {
+            Err(Status::invalid_argument(format!(
+                "a membership change may name at most {NODES_MAX} nodes"
+            )))
+        } else {
+            Ok(ids.into_iter().map(NodeId).collect())
+        }
     };
     Ok(MemberChange {
         promote: nodes(request.promote)?,

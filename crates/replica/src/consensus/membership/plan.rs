@@ -12,7 +12,6 @@ use super::{Applicant, FUTURE, MemberChange, MemberError, PRESENT};
 /// change of voters does not wait for it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The leader's view of the membership and of replication.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The leader.
@@ -21,7 +20,6 @@ pub(crate) struct View {
     pub(crate) voters: BTreeSet<NodeId>,
     /// All members, voters and learners.
     pub(crate) members: BTreeMap<NodeId, Member>,
-    /// The leader's last log index.
     pub(crate) last: u64,
     /// The last index that each other member is known to have.
     pub(crate) matched: BTreeMap<NodeId, u64>,
@@ -34,7 +32,6 @@ impl View {
         node == self.me || self.linked.contains(&node)
     }
 
-    /// Why `node` cannot vote yet.
     fn why_behind(&self, node: NodeId) -> Option<String> {
         if !self.is_reachable(node) {
             return Some("it is not connected".to_owned());
@@ -72,7 +69,6 @@ pub(crate) enum Admission {
     Admit { after: BTreeSet<NodeId> },
 }
 
-/// Decides whether and how to admit an applicant.
 pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, MemberError> {
     let mut after = BTreeSet::new();
     for member in view
@@ -112,13 +108,12 @@ pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
     }
 }
 
-/// A step of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// The change has already taken effect.
     Nothing,
     /// The leader is being removed, so `to` must take over first. If it is a learner, it is promoted before.
-    HandOver { to: NodeId },
+    TransferLeadership { to: NodeId },
     /// Make one joint change to `voters`, and then remove the learners.
     Change {
         voters: BTreeSet<NodeId>,
@@ -146,12 +141,13 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
         .copied()
         .collect();
     if voters == view.voters {
-        return Ok(match remove_learners.is_empty() {
-            true => Step::Nothing,
-            false => Step::Change {
+        return Ok(if remove_learners.is_empty() {
+            Step::Nothing
+        } else {
+            Step::Change {
                 voters,
                 remove_learners,
-            },
+            }
         });
     }
     if voters.is_empty() {
@@ -177,7 +173,9 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
         // A voter that leaves as well would only hand over again.
         let staying = voters.iter().copied().filter(|node| view.is_reachable(*node));
         let best = staying.max_by_key(|node| (view.voters.contains(node), view.matched.get(node).copied()));
-        return best.map(|to| Step::HandOver { to }).ok_or(MemberError::LastVoter);
+        return best
+            .map(|to| Step::TransferLeadership { to })
+            .ok_or(MemberError::LastVoter);
     }
     Ok(Step::Change {
         voters,

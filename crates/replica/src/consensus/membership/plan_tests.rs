@@ -85,7 +85,7 @@ fn outcome(result: Result<Step, MemberError>) -> String {
     };
     match result {
         Ok(Step::Nothing) => "nothing".to_owned(),
-        Ok(Step::HandOver { to }) => format!("hand over to {to}"),
+        Ok(Step::TransferLeadership { to }) => format!("hand over to {to}"),
         Ok(Step::Change {
             voters,
             remove_learners,

@@ -17,16 +17,15 @@ use quorate_types::{Member, NodeId, check_address};
 
 use super::plan::View;
 use super::{FUTURE, MemberError, Relocation};
-use crate::consensus::transport::identify::ask;
+use crate::consensus::transport::identify::identify_peer;
 
-/// The next step in changing a member's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Write its new addresses.
     Write,
     /// The member is the leader and would be unreachable at its new address, so it must transfer leadership
     /// first.
-    HandOver,
+    TransferLeadership,
 }
 
 /// The member with its new addresses, or `None` if it already has them.
@@ -76,7 +75,9 @@ pub(crate) async fn responding(view: &View, moved: &Member, network: &Arc<dyn Ne
     let voters = view.voters.iter().filter_map(|node| view.members.get(node));
     let calls = voters.map(|voter| async move {
         let member = if voter.node == moved.node { moved } else { voter };
-        let response = ask(&member.name, &member.peer_address, network).await.ok()?;
+        let response = identify_peer(&member.name, &member.peer_address, network)
+            .await
+            .ok()?;
         (response.incarnation == member.incarnation).then_some(member.node)
     });
     join_all(calls).await.into_iter().flatten().collect()
@@ -95,7 +96,7 @@ pub(crate) fn step(view: &View, node: NodeId, responding: &BTreeSet<NodeId>) -> 
         });
     }
     Ok(match node == view.me && !responding.contains(&node) {
-        true => Step::HandOver,
+        true => Step::TransferLeadership,
         false => Step::Write,
     })
 }
@@ -113,7 +114,6 @@ fn split(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
 
-/// Checks that `address` can be dialled at all.
 fn check(address: &str) -> Result<(), String> {
     check_address(address).map_err(|error| error.to_string())?;
     match channel_endpoint(address, Duration::ZERO) {

@@ -88,7 +88,7 @@ fn new_addresses_are_derived_and_checked() {
 
 #[test]
 fn a_majority_must_respond_at_the_new_addresses() {
-    let (write, transfer) = (Some(Step::Write), Some(Step::HandOver));
+    let (write, transfer) = (Some(Step::Write), Some(Step::TransferLeadership));
     let cases: [(&str, &[u64], u64, &[u64], Option<Step>); 9] = [
         ("it is there", &[1, 2, 3], 2, &[1, 2, 3], write),
         ("it is not there yet", &[1, 2, 3], 2, &[1, 3], write),

@@ -19,12 +19,11 @@ use crate::base::leadership::Leadership;
 use crate::consensus::failover::observations::Observations;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::StoredMembership;
-use crate::consensus::transport::identify::{PeerIdentity, ask};
+use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
 
 /// A replica that hears no leader for this long asks its peers, and repeats that at this interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The task that detects this replica's removal.
 pub(crate) struct Removed {
     pub(crate) me: NodeId,
     pub(crate) cluster: ClusterId,
@@ -60,12 +59,13 @@ impl Removed {
             }
             let (known, members) = self.known();
             let others: Vec<_> = members.iter().filter(|member| member.node != self.me).collect();
-            let mut witnesses = 0;
+            let mut confirmations = 0;
             for member in &others {
-                if let Ok(response) = ask(&member.name, &member.peer_address, &self.network).await {
-                    witnesses += usize::from(proves_removal(&response, self.cluster, self.me, known.index));
+                if let Ok(response) = identify_peer(&member.name, &member.peer_address, &self.network).await {
+                    confirmations +=
+                        usize::from(proves_removal(&response, self.cluster, self.me, known.index));
                 }
-                if known.is_proven(witnesses, others.len()) {
+                if known.is_proven(confirmations, others.len()) {
                     return;
                 }
             }
@@ -96,10 +96,10 @@ struct KnownMembership {
 }
 
 impl KnownMembership {
-    /// One witness of the removal is enough. A replica that may have just joined needs all peers as
-    /// witnesses: its admission is committed, so at least one of them has it.
-    fn is_proven(&self, witnesses: usize, others: usize) -> bool {
-        witnesses > 0 && (self.had_me || witnesses == others)
+    /// One confirmation of the removal is enough. A replica that may have just joined needs one from every
+    /// peer: its admission is committed, so at least one of them has it.
+    fn is_proven(&self, confirmations: usize, others: usize) -> bool {
+        confirmations > 0 && (self.had_me || confirmations == others)
     }
 }
 
@@ -191,13 +191,13 @@ mod tests {
             let want = KnownMembership { index, had_me };
             assert_eq!(member_since(NodeId(3), &committed, &newest), want, "{case}");
         }
-        let proven = |had_me, witnesses| KnownMembership { index: 5, had_me }.is_proven(witnesses, 2);
+        let proven = |had_me, confirmations| KnownMembership { index: 5, had_me }.is_proven(confirmations, 2);
         assert_eq!(
-            [0, 1, 2].map(|witnesses| proven(true, witnesses)),
+            [0, 1, 2].map(|confirmations| proven(true, confirmations)),
             [false, true, true]
         );
         assert_eq!(
-            [0, 1, 2].map(|witnesses| proven(false, witnesses)),
+            [0, 1, 2].map(|confirmations| proven(false, confirmations)),
             [false, false, true]
         );
     }

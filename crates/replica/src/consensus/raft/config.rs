@@ -11,7 +11,6 @@ use crate::base::profile::Timing;
 /// of writes needs no snapshot.
 pub(super) const PART_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
 
-/// The configuration of one member.
 pub(crate) fn config(
     cluster: ClusterId,
     timing: Timing,

@@ -12,23 +12,22 @@ use super::types::{Membership, TypeConfig, Vote};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// The vote that this node holds now.
 pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>> {
     raft.with_raft_state(|state| *state.vote_ref()).await
 }
 
 /// The committed members, and whether each is a voter. During a joint change, a voter of either set counts.
 /// Until the cluster's first entry is committed, the founders.
-pub(crate) async fn decided(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<TypeConfig>> {
+pub(crate) async fn committed_members(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<TypeConfig>> {
     let known = |state: &openraft::RaftState<TypeConfig>| {
         let known = &state.membership_state;
         (Arc::clone(known.committed()), Arc::clone(known.effective()))
     };
     let (committed, effective) = raft.with_raft_state(known).await?;
     let is_formed = committed.membership().nodes().next().is_some();
-    let decided = if is_formed { committed } else { effective };
-    let voters: BTreeSet<NodeId> = decided.membership().voter_ids().collect();
-    let members = decided.membership().nodes();
+    let committed_members = if is_formed { committed } else { effective };
+    let voters: BTreeSet<NodeId> = committed_members.membership().voter_ids().collect();
+    let members = committed_members.membership().nodes();
     Ok(members
         .map(|(node, member)| (member.clone(), voters.contains(node)))
         .collect())

@@ -9,7 +9,6 @@ use quorate_types::{Member, NodeId};
 
 use super::types::Membership;
 
-/// Why bytes are not a valid membership.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MembershipError {
     /// The bytes cannot be decoded.

@@ -14,7 +14,6 @@ const BYTES_PER_ENTRY: u64 = 1_000;
 /// Bounds on the number of entries after which a large state is snapshotted. The lower one is etcd's.
 const ENTRIES: RangeInclusive<u64> = 100_000..=200_000;
 
-/// What was applied since the last snapshot was begun.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SinceSnapshot {
     pub(super) entries: u64,

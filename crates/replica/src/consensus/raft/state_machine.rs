@@ -44,7 +44,6 @@ pub(crate) struct StateMachine {
     applied_term: watch::Sender<Option<LeaderTerm>>,
     succession: watch::Sender<Option<Succession>>,
     faults: Faults,
-    /// What was applied since the last snapshot was begun.
     since_snapshot: SinceSnapshot,
     /// Bytes of the commands in the current part of the log; see [`super::workarounds::log_size`].
     part_bytes: usize,
@@ -104,11 +103,13 @@ impl StateMachine {
                     self.part_bytes = 0;
                     self.part_end.send_replace(index);
                 }
-                let applied = DecodedEntry::new(index, &command.0).and_then(|entry| match entry.is_bulk() {
-                    true => self
-                        .applied_state
-                        .change_blocking(|machine| machine.apply_decoded(entry)),
-                    false => self.applied_state.machine().apply_decoded(entry),
+                let applied = DecodedEntry::new(index, &command.0).and_then(|entry| {
+                    if entry.is_bulk() {
+                        self.applied_state
+                            .change_blocking(|machine| machine.apply_decoded(entry))
+                    } else {
+                        self.applied_state.machine().apply_decoded(entry)
+                    }
                 });
                 let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
                 quorate_types::sabotage!(ApplyTwice => if self.applied_term.borrow().is_none() {
@@ -190,14 +191,12 @@ impl StateMachine {
     }
 }
 
-/// Converts the store's snapshot metadata to openraft's.
 pub(crate) fn meta(meta: &quorate_store::SnapshotMeta) -> Result<SnapshotMeta, membership::MembershipError> {
-    let membership = match meta.membership.is_empty() {
-        true => StoredMembership::default(),
-        false => {
-            let position = meta.membership_position.map(types::log_id);
-            StoredMembership::new(position, membership::decode(&meta.membership)?)
-        }
+    let membership = if meta.membership.is_empty() {
+        StoredMembership::default()
+    } else {
+        let position = meta.membership_position.map(types::log_id);
+        StoredMembership::new(position, membership::decode(&meta.membership)?)
     };
     Ok(SnapshotMeta {
         last_log_id: meta.last.map(types::log_id),

@@ -9,7 +9,6 @@ use quorate_types::{Index, Member, NodeId, Position, Revision, Term};
 use super::runtime::Runtime;
 use crate::consensus::term::LeaderTerm;
 
-/// An encoded command, as the log holds it.
 #[derive(Clone)]
 pub(crate) struct CommandBytes(pub(crate) Bytes);
 
@@ -25,14 +24,12 @@ impl fmt::Display for CommandBytes {
     }
 }
 
-/// The result of applying an entry.
 #[derive(Debug, Clone)]
 pub(crate) struct EntryResult {
     /// The state machine's result, or `None` for an entry without a command.
     pub(crate) outcome: Option<Outcome>,
     /// The metadata's revision after the entry.
     pub(crate) revision: Revision,
-    /// The entry's log index.
     pub(crate) index: Index,
 }
 
@@ -56,7 +53,6 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfi
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
 
-/// Converts openraft's log id to a position.
 pub(crate) fn position(log_id: &LogId) -> Position {
     let leader = log_id.committed_leader_id();
     Position {
@@ -66,7 +62,6 @@ pub(crate) fn position(log_id: &LogId) -> Position {
     }
 }
 
-/// Converts a position to openraft's log id.
 pub(crate) fn log_id(position: Position) -> LogId {
     let leader = LeaderId {
         term: position.term.0,
@@ -75,7 +70,6 @@ pub(crate) fn log_id(position: Position) -> LogId {
     LogId::new(leader, position.index.0)
 }
 
-/// A vote from its parts.
 pub(crate) fn vote(term: Term, node: NodeId, committed: bool) -> Vote {
     if committed {
         Vote::new_committed(term.0, node)

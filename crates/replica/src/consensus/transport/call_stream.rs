@@ -39,7 +39,7 @@ impl<Q, A> Default for CallStream<Q, A> {
 
 impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
     /// Sends `request` to `peer` and waits for the response. `call` opens a stream when there is none.
-    pub(crate) async fn ask<F, Called>(&mut self, peer: &Arc<Peer>, request: Q, call: F) -> Result<A, Status>
+    pub(crate) async fn call<F, Called>(&mut self, peer: &Arc<Peer>, request: Q, call: F) -> Result<A, Status>
     where
         F: FnOnce(Request<ReceiverStream<Q>>) -> Called,
         Called: Future<Output = Result<Response<Streaming<A>>, Status>>,
@@ -47,7 +47,7 @@ impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
         self.ask_repeating(peer, request, None, call).await
     }
 
-    /// Like [`Self::ask`], but sends a copy after each `interval` without a response. The peer then keeps
+    /// Like [`Self::call`], but sends a copy after each `interval` without a response. The peer then keeps
     /// receiving heartbeats, and TCP detects a lost packet by the next one instead of by its much longer
     /// timeout.
     pub(crate) async fn ask_repeating<F, Called>(

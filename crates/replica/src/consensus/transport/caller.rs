@@ -13,7 +13,6 @@ const BOOT: &str = "quorate-boot";
 const INCARNATION: &str = "quorate-incarnation";
 const STORED: &str = "quorate-stored";
 
-/// The sender and receiver of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Caller {
     pub(crate) cluster: ClusterId,
@@ -26,7 +25,6 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Writes the metadata.
     pub(crate) fn write(&self, metadata: &mut MetadataMap) {
         let mut put = |name: &'static str, value: String| {
             // Digits only: always a valid value.
@@ -41,7 +39,6 @@ impl Caller {
         put(INCARNATION, self.incarnation.to_string());
     }
 
-    /// Reads the metadata.
     pub(crate) fn read(metadata: &MetadataMap) -> Result<Self, Status> {
         Ok(Self {
             cluster: field(metadata, CLUSTER)?,

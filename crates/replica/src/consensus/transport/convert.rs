@@ -12,7 +12,6 @@ use crate::consensus::raft::membership;
 use crate::consensus::raft::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::later_commit;
 
-/// Unwraps a required field, or fails with its name.
 pub(crate) fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Status> {
     field.ok_or_else(|| Status::invalid_argument(format!("the field {name} is missing")))
 }

@@ -15,7 +15,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// An admission is a log write, and may have to wait for an earlier membership change.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A peer's response to `Identify`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerIdentity {
     pub(crate) incarnation: Incarnation,
@@ -34,7 +33,6 @@ pub(crate) struct PeerIdentity {
     pub(crate) records: Vec<MemberRecord>,
 }
 
-/// What a peer knows of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberRecord {
     pub(crate) node: NodeId,
@@ -66,7 +64,7 @@ impl From<MemberRecord> for wire::MemberRecord {
 }
 
 /// Asks the replica `name` at `address` who it is.
-pub(crate) async fn ask(
+pub(crate) async fn identify_peer(
     name: &MemberName,
     address: &str,
     network: &Arc<dyn Network>,
@@ -100,7 +98,6 @@ pub(crate) async fn ask(
     })
 }
 
-/// The response to a request to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Joining {
     /// The applicant is now a learner with this id.
@@ -113,7 +110,6 @@ pub(crate) enum Joining {
     NotAdded,
 }
 
-/// Asks the replica at `address` to let `applicant` join `cluster`.
 pub(crate) async fn join(
     cluster: ClusterId,
     applicant: &Member,
@@ -137,7 +133,6 @@ pub(crate) async fn join(
     }
 }
 
-/// The response, or the reason why there is none.
 fn response_or_reason<T, E>(
     address: &str,
     response: Result<Result<Response<T>, Status>, E>,

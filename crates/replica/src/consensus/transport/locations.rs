@@ -147,12 +147,16 @@ impl Network for Located {
         })
     }
 
-    fn dial_place<'a>(&'a self, place: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        self.below.dial_place(place, name)
+    fn dial_place<'a>(
+        &'a self,
+        socket_address: SocketAddr,
+        name: &'a str,
+    ) -> BoxFuture<'a, io::Result<Stream>> {
+        self.below.dial_place(socket_address, name)
     }
 
-    fn knock(&self, place: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
-        self.below.knock(place)
+    fn knock(&self, socket_address: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
+        self.below.knock(socket_address)
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {

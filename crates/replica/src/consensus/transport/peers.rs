@@ -30,7 +30,6 @@ use crate::consensus::term::LeaderTerm;
 /// A peer that does not accept a connection within this time is unreachable for now.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The connections to all peers.
 pub(crate) struct Peers {
     /// This replica's identity. `to` is set for each peer.
     me: Caller,
@@ -41,7 +40,6 @@ pub(crate) struct Peers {
     connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
 }
 
-/// The connections to one peer.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(super) member: Member,
@@ -87,7 +85,6 @@ impl Peers {
         Ok(peer)
     }
 
-    /// The network through which peers are dialled.
     pub(crate) fn network(&self) -> Arc<dyn Network> {
         Arc::clone(&self.network)
     }
@@ -164,7 +161,6 @@ impl Peer {
         (!granted.is_expired(&self.applied_term)).then_some(held)
     }
 
-    /// A request with this replica's metadata.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
@@ -183,12 +179,10 @@ impl Peer {
         self.bulk.clone()
     }
 
-    /// The connection for client requests that are forwarded to the leader.
     pub(crate) fn forwarding(&self) -> WireClient<Channel> {
         self.forwarding.clone()
     }
 
-    /// The connection for the console's reports.
     pub(crate) fn reports(&self) -> WireClient<Channel> {
         self.reports.clone()
     }

@@ -9,7 +9,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_types::{Index, NodeId};
 
-/// The stored index of each member.
 #[derive(Debug, Default)]
 pub(crate) struct StoredIndexes(Mutex<BTreeMap<NodeId, Index>>);
 

@@ -21,7 +21,7 @@ use crate::base::fault::Fault;
 use crate::base::profile::Timing;
 use crate::consensus::membership::copy_check::{CopyCheck, Finding};
 use crate::consensus::transport::caller::Caller;
-use crate::consensus::transport::identify::{MemberRecord, ask};
+use crate::consensus::transport::identify::{MemberRecord, identify_peer};
 use crate::recover::applied_members;
 
 /// The pause before an address that did not respond is tried again.
@@ -110,7 +110,7 @@ impl CopyGate<'_> {
         if self.is_configured(address) {
             return Destination::ThisProcess;
         }
-        match ask(&self.formation.name, address, self.network).await {
+        match identify_peer(&self.formation.name, address, self.network).await {
             Ok(found) if found.boot == Some(self.check.me.boot) => Destination::ThisProcess,
             Ok(found) if found.incarnation == self.formation.incarnation => Destination::Original,
             _ => Destination::Unknown,
@@ -136,7 +136,7 @@ impl CopyGate<'_> {
     }
 
     async fn records_of(&self, peer: &Member) -> Option<Vec<MemberRecord>> {
-        let request = ask(&peer.name, &peer.peer_address, self.network);
+        let request = identify_peer(&peer.name, &peer.peer_address, self.network);
         let response = timeout(self.timing.election_min.max(PEER_TIMEOUT_MIN), request).await;
         let response = response.ok()?.ok()?;
         (response.cluster == Some(self.check.me.cluster)).then_some(response.records)

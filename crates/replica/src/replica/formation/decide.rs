@@ -249,7 +249,6 @@ pub(super) fn names(listed: &[MemberConfig]) -> Vec<String> {
     listed.iter().map(|listed| listed.name.to_string()).collect()
 }
 
-/// Converts a list entry to a member.
 pub(super) fn member(node: NodeId, listed: &MemberConfig, incarnation: Incarnation) -> Member {
     Member {
         node,

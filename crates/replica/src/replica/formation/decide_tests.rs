@@ -55,6 +55,14 @@ fn committed(response: PeerIdentity) -> PeerIdentity {
 }
 
 fn decide_for_a(responses: &[(&str, PeerIdentity)], missing: &[&str]) -> Decision {
+    decide_with(None, responses, missing)
+}
+
+fn decide_with(
+    directory: Option<&quorate_store::Identity>,
+    responses: &[(&str, PeerIdentity)],
+    missing: &[&str],
+) -> Decision {
     let responses = responses
         .iter()
         .map(|(peer, response)| (name(peer), response.clone()))
@@ -64,7 +72,7 @@ fn decide_for_a(responses: &[(&str, PeerIdentity)], missing: &[&str]) -> Decisio
         name: &name("a"),
         incarnation: MINE,
         joins: false,
-        directory: None,
+        directory,
     };
     decide(&me, &listed(&["a", "b", "c"]), &responses, &missing)
 }
@@ -178,18 +186,7 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
         ),
     ];
     for (case, cluster, responses, missing, want) in cases {
-        let responses = responses
-            .iter()
-            .map(|(peer, response)| (name(peer), response.clone()))
-            .collect();
-        let missing: Vec<String> = missing.iter().map(|missing| (*missing).to_owned()).collect();
-        let me = Me {
-            name: &name("a"),
-            incarnation: MINE,
-            joins: false,
-            directory: Some(&own(*cluster)),
-        };
-        let got = match decide(&me, &listed(&["a", "b", "c"]), &responses, &missing) {
+        let got = match decide_with(Some(&own(*cluster)), responses, missing) {
             Decision::Wait(why) => format!("waits: {why}"),
             Decision::Join(cluster) => format!("joins: {cluster}"),
             Decision::Placement(placement) => {

@@ -11,7 +11,6 @@ use crate::consensus::transport::identify::{Joining, join};
 /// A redirect leads to the leader; one more when it has just changed.
 const REDIRECTS_MAX: usize = 3;
 
-/// Why this replica is not a member.
 pub(super) enum NotJoined {
     /// A later attempt may succeed.
     Waiting(String),
@@ -19,7 +18,6 @@ pub(super) enum NotJoined {
     NotAdded,
 }
 
-/// A request to join a cluster.
 pub(super) struct JoinRequest<'a> {
     pub(super) cluster: ClusterId,
     pub(super) applicant: Member,

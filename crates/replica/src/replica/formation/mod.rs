@@ -39,7 +39,7 @@ use crate::base::fault::Fault;
 use crate::consensus::liveness::Identity;
 use crate::consensus::liveness::listener::OnEarlyDial;
 use crate::consensus::transport::caller::Caller;
-use crate::consensus::transport::identify::{PeerIdentity, ask};
+use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
 use crate::consensus::transport::{convert, wire};
 use crate::recover::applied_members;
 use cluster_check::{ClusterCheck, check_cluster};
@@ -48,7 +48,6 @@ use join::{JoinRequest, NotJoined};
 use stateful_set::{DNS_CACHE_MAX, StatefulSet, Survey};
 use survivors::Survivors;
 
-/// The pause between two rounds of requests to the peers.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause between two checks of whether the listed peers belong to another cluster.
 const CLUSTER_CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -57,7 +56,6 @@ const SURVEY_PAUSE: Duration = Duration::from_secs(1);
 /// Empty replicas wait this long for the members of an existing cluster, whose liveness links redial within
 /// 375 ms.
 const LISTEN_FOR: Duration = Duration::from_millis(400);
-/// How often a waiting replica logs the reason.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 /// How long a vote request is held until this replica is part of a cluster. It is enough for a round of
 /// requests and a sync. The candidate gives up earlier, and retries.
@@ -196,7 +194,6 @@ impl Formation {
         self.survivors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This replica's response to `Identify`.
     pub(crate) fn identify(&self) -> wire::IdentifyResponse {
         let own = self.listed.iter().find(|listed| listed.name == self.name);
         let mut identity = wire::IdentifyResponse {
@@ -287,7 +284,7 @@ impl Formation {
             self.merge(&survey, &mut responses);
             let why = match decide(&me, &self.listed, &responses, &missing) {
                 Decision::Placement(placement) => {
-                    match self.objection(&placement, &responses, &survey, all_empty_for) {
+                    match self.reason_to_wait(&placement, &responses, &survey, all_empty_for) {
                         Some(why) => why,
                         None => return Ok(placement),
                     }
@@ -339,7 +336,7 @@ impl Formation {
 
     /// Why this replica must not take `placement` now. `all_empty_for` is set if it would be the first to
     /// form the cluster.
-    fn objection(
+    fn reason_to_wait(
         &self,
         placement: &Placement,
         responses: &BTreeMap<MemberName, PeerIdentity>,
@@ -348,12 +345,14 @@ impl Formation {
     ) -> Option<String> {
         // Without first members, the cluster runs already.
         placement.initial.as_ref()?;
-        let objection = self.survivors().objection(placement.directory.cluster, responses);
-        objection.or_else(|| {
+        let reason_to_wait = self
+            .survivors()
+            .reason_to_wait(placement.directory.cluster, responses);
+        reason_to_wait.or_else(|| {
             let waited = all_empty_for?;
             let is_early = waited < LISTEN_FOR && !self.is_standalone();
             let early = || "checking for an existing cluster before forming a new one".to_owned();
-            survey.objection(waited).or_else(|| is_early.then(early))
+            survey.reason_to_wait(waited).or_else(|| is_early.then(early))
         })
     }
 
@@ -370,7 +369,7 @@ impl Formation {
     async fn ask_all(&self, network: &Arc<dyn Network>) -> (BTreeMap<MemberName, PeerIdentity>, Vec<String>) {
         let (mut responses, mut missing) = (BTreeMap::new(), Vec::new());
         for peer in self.others() {
-            match ask(&peer.name, &peer.peer_address, network).await {
+            match identify_peer(&peer.name, &peer.peer_address, network).await {
                 Ok(response) => _ = responses.insert(peer.name.clone(), response),
                 Err(why) => missing.push(format!("{} ({why})", peer.name)),
             }
@@ -437,7 +436,7 @@ impl Formation {
         loop {
             let mut responses = BTreeMap::new();
             for peer in self.others() {
-                if let Ok(response) = ask(&peer.name, &peer.peer_address, network).await
+                if let Ok(response) = identify_peer(&peer.name, &peer.peer_address, network).await
                     && let Some(cluster) = response.cluster
                 {
                     responses.insert(peer.name.clone(), cluster);
@@ -470,18 +469,8 @@ mod tests {
     fn a_directory_with_a_cluster_never_looks_empty() {
         let name = MemberName::new("a").expect("a good name");
         let config = ReplicaConfig {
-            etcd_membership: false,
-            peers_dns: None,
-            name: name.clone(),
-            listed: Vec::new(),
-            joins: false,
             profile: Profile::Lan,
-            snapshot: crate::SnapshotEvery::default(),
-            session_grace: Duration::ZERO,
-            compaction: None,
-            orphan_grace: None,
-            kv_quota_bytes: u64::MAX,
-            version: String::new(),
+            ..ReplicaConfig::new(name.clone(), Vec::new())
         };
         let incarnation = Incarnation(7);
         let empty = Formation::new(&config, incarnation, None, BootId(1));

@@ -17,7 +17,7 @@ use quorate_types::MemberName;
 use tokio::time::timeout;
 
 use crate::base::config::ReplicaConfig;
-use crate::consensus::transport::identify::{PeerIdentity, ask};
+use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
 use crate::consensus::transport::locations::host_name;
 
 /// CoreDNS caches responses for 30 seconds by default.
@@ -48,7 +48,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Why no cluster may be formed yet, when the listed pods have been known as empty for `waited`.
-    pub(super) fn objection(&self, waited: Duration) -> Option<String> {
+    pub(super) fn reason_to_wait(&self, waited: Duration) -> Option<String> {
         let doubt = self.doubt.clone().filter(|_| waited < DNS_CACHE_MAX);
         self.silent.clone().or(doubt)
     }
@@ -124,7 +124,7 @@ impl StatefulSet {
                 if resolved.is_empty() {
                     return None;
                 }
-                Some((name, resolved, ask(name, address, network).await))
+                Some((name, resolved, identify_peer(name, address, network).await))
             });
         }
         for (name, resolved, response) in join_all(asked).await.into_iter().flatten() {
@@ -152,7 +152,7 @@ impl StatefulSet {
         let direct: Arc<dyn Network> = Arc::new(Direct { pod, below });
         let mut asked = Vec::new();
         for (name, address) in &self.unlisted {
-            asked.push(ask(name, address, &direct));
+            asked.push(identify_peer(name, address, &direct));
         }
         let responses = join_all(asked).await;
         let mut responses = self.unlisted.keys().zip(responses);

@@ -43,7 +43,6 @@ impl Survivors {
         }
     }
 
-    /// Notes the response of the peer `name`.
     pub(super) fn responded(&mut self, name: &MemberName, response: &PeerIdentity) {
         let Some(cluster) = response.cluster else {
             self.responders.remove(name);
@@ -67,7 +66,7 @@ impl Survivors {
 
     /// Why the cluster `new` must not be formed, by what this replica or one of its peers has met. Founders
     /// of `new` that are ahead of this replica dial it too, and do not count.
-    pub(super) fn objection(
+    pub(super) fn reason_to_wait(
         &self,
         new: ClusterId,
         responses: &BTreeMap<MemberName, PeerIdentity>,

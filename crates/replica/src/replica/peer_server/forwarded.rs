@@ -62,10 +62,10 @@ async fn propose_one(group: &Group, proposal: Proposal, arrived: Instant) -> Res
         return Err(Unavailable::NotLeader { term, leader: None });
     };
     let deadline = arrived + proposal.timeout;
-    let decided = group.proposer.propose(&command, request, deadline).await?;
+    let result = group.proposer.propose(&command, request, deadline).await?;
     Ok(Proposed {
-        index: decided.index,
-        outcome: Some(decided.outcome),
+        index: result.index,
+        outcome: Some(result.outcome),
     })
 }
 

@@ -35,7 +35,6 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The pause after a failed accept. If file descriptors have run out, the next one would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
-/// Serves the peer protocol until `task_group` is stopped.
 pub(crate) fn serve(
     service: PeerService,
     listener: Listener,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// How long the server has to build a report.
 pub(crate) const REPORT_WITHIN: Duration = Duration::from_millis(500);
 
 /// The channel to the task that builds this replica's reports. Cheap to clone.

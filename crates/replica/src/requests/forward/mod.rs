@@ -83,7 +83,6 @@ pub(crate) struct Parts {
     pub(crate) stop: CancellationToken,
 }
 
-/// The background tasks of a [`Forwarder`].
 pub(crate) struct ForwarderTasks {
     writes: ForwardedWritesTask,
     reads: ForwardedReadsTask,
@@ -231,9 +230,9 @@ impl Forwarder {
             let entry = encoded.take().unwrap_or_else(|| self.encode(command, request));
             let attempt = if is_me {
                 match self.proposer.propose_entry(entry, deadline).await {
-                    Ok(decided) => Attempt::Applied {
-                        index: decided.index,
-                        outcome: Some(decided.outcome),
+                    Ok(result) => Attempt::Applied {
+                        index: result.index,
+                        outcome: Some(result.outcome),
                     },
                     Err(why) => Attempt::Failed(why),
                 }

@@ -43,9 +43,9 @@ impl Forwarder {
                 .await
             {
                 Next::Respond {
-                    outcome: Some(Err(refusal)),
+                    outcome: Some(Err(rejection)),
                     ..
-                } => return Ok(Err(refusal)),
+                } => return Ok(Err(rejection)),
                 Next::GiveUp(why) => return Err(why),
                 Next::Respond { .. } | Next::NewRequestId | Next::Retry => {}
             }

@@ -9,7 +9,6 @@ use quorate_types::Index;
 
 use crate::base::unavailable::Unavailable;
 
-/// The result of one attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Attempt {
     /// The write was applied. `outcome` is `None` if it was too large to send.
@@ -38,7 +37,7 @@ pub(crate) enum Next {
 pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_executed: &mut bool) -> Next {
     match attempt {
         Attempt::Applied { index, outcome } => match (&outcome, request) {
-            (Some(Err(refusal)), Some(request)) => match id_rejection(refusal, request) {
+            (Some(Err(rejection)), Some(request)) => match id_rejection(rejection, request) {
                 IdRejection::Unrelated => Next::Respond { index, outcome },
                 IdRejection::Evicted if *maybe_executed => Next::GiveUp(Unavailable::OutcomeUnknown),
                 IdRejection::Evicted => Next::NewRequestId,
@@ -72,8 +71,8 @@ enum IdRejection {
     CacheFull,
 }
 
-fn id_rejection(refusal: &Refusal, request: &RequestId) -> IdRejection {
-    match refusal {
+fn id_rejection(rejection: &Refusal, request: &RequestId) -> IdRejection {
+    match rejection {
         // If it names another client, the rejection comes from the command itself.
         Refusal::ClientUnknown { client } if *client == request.client => IdRejection::Evicted,
         Refusal::RequestForgotten { .. } => IdRejection::Evicted,
@@ -95,7 +94,7 @@ mod tests {
         floor: 2,
     };
 
-    fn decided(outcome: Outcome) -> Attempt {
+    fn applied(outcome: Outcome) -> Attempt {
         Attempt::Applied {
             index: Index(7),
             outcome: Some(outcome),
@@ -141,37 +140,37 @@ mod tests {
         let cases: Vec<(&str, Attempt, (Next, bool), Next)> = vec![
             (
                 "accepted",
-                decided(accepted()),
+                applied(accepted()),
                 (respond(accepted()), false),
                 respond(accepted()),
             ),
             (
                 "rejected",
-                decided(rejected()),
+                applied(rejected()),
                 (respond(rejected()), false),
                 respond(rejected()),
             ),
             (
                 "evicted",
-                decided(evicted()),
+                applied(evicted()),
                 (Next::NewRequestId, false),
                 unknown(),
             ),
             (
                 "another client is unknown",
-                decided(other()),
+                applied(other()),
                 (respond(other()), false),
                 respond(other()),
             ),
             (
                 "forgotten",
-                decided(forgotten()),
+                applied(forgotten()),
                 (Next::NewRequestId, false),
                 unknown(),
             ),
             (
                 "the result cache is full",
-                decided(Err(Refusal::ClientAnswersLimit)),
+                applied(Err(Refusal::ClientAnswersLimit)),
                 (Next::Retry, false),
                 Next::Retry,
             ),
@@ -228,14 +227,14 @@ mod tests {
 
     #[test]
     fn without_a_request_id_every_rejection_is_returned() {
-        for refusal in [
+        for rejection in [
             Refusal::ClientUnknown {
                 client: REQUEST.client,
             },
             Refusal::ClientAnswersLimit,
         ] {
-            let next = next_step(decided(Err(refusal.clone())), None, &mut false);
-            assert_eq!(next, respond(Err(refusal)));
+            let next = next_step(applied(Err(rejection.clone())), None, &mut false);
+            assert_eq!(next, respond(Err(rejection)));
         }
     }
 }

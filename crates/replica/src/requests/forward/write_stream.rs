@@ -46,7 +46,6 @@ impl Queued {
     }
 }
 
-/// The open stream to one leader.
 pub(super) struct WriteStream {
     leader: NodeId,
     peer: Arc<Peer>,
@@ -56,7 +55,6 @@ pub(super) struct WriteStream {
     sent: InFlight<Queued>,
 }
 
-/// How a stream ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StreamEnd {
     /// The peer rejected the stream before reading any write.
@@ -167,7 +165,6 @@ fn respond_to_all(writes: impl IntoIterator<Item = Queued>, attempt: &Attempt) {
 struct InFlight<T> {
     /// In the order sent. Each has at least one waiting write.
     messages: VecDeque<Message<T>>,
-    /// The position of the next write.
     next: usize,
 }
 

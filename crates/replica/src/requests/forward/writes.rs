@@ -27,14 +27,12 @@ pub(super) struct ForwardedWrites {
     queue: BatchQueue<Queued>,
 }
 
-/// The background task of [`ForwardedWrites`].
 pub(super) struct ForwardedWritesTask {
     me: NodeId,
     peers: Arc<Peers>,
     members: watch::Receiver<Vec<Member>>,
     leadership: watch::Receiver<Leadership>,
     queue: Batches<Queued>,
-    /// The stream to the leader, if one is open.
     stream: Option<WriteStream>,
 }
 

@@ -85,7 +85,6 @@ pub(crate) struct ReadBarrierTask {
 }
 
 impl ReadBarrierTask {
-    /// Runs rounds until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         loop {
             let mut round = tokio::select! {

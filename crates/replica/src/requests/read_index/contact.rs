@@ -76,7 +76,6 @@ impl LeaderContact {
         oldest.map(|(_, index)| *index)
     }
 
-    /// Waits for the next successful check.
     pub(crate) async fn checked(&self) {
         // The sender is in `self`, so the channel cannot close.
         let _ = self.checks.subscribe().changed().await;
@@ -129,7 +128,6 @@ impl LeaderContact {
     }
 }
 
-/// The background task of [`LeaderContact`].
 pub(crate) struct ContactTask {
     pub(crate) contact: LeaderContact,
     /// The pause between two checks. A leader change ends it early.
@@ -214,7 +212,7 @@ impl ContactTask {
         let call = |request| async move { client.read_index(request).await };
         let response = tokio::select! {
             biased;
-            response = timeout(limit, self.requests.ask(&peer, request, call)) => response.ok()?.ok()?,
+            response = timeout(limit, self.requests.call(&peer, request, call)) => response.ok()?.ok()?,
             Ok(()) = leadership.changed() => return None,
         };
         let index = from_read_index(response).ok()?.ok()?;

@@ -48,7 +48,6 @@ pub(crate) struct ForwardedReads {
     leadership: watch::Receiver<Leadership>,
 }
 
-/// The task that requests read indexes from the leader.
 pub(crate) struct ForwardedReadsTask {
     pub(crate) me: NodeId,
     pub(crate) barrier: ReadBarrier,
@@ -145,7 +144,7 @@ impl ForwardedReadsTask {
         let call = |request| async move { client.read_index(request).await };
         let response = tokio::select! {
             biased;
-            response = timeout(REQUEST_TIMEOUT, stream.ask(&peer, message, call)) => response.ok()?,
+            response = timeout(REQUEST_TIMEOUT, stream.call(&peer, message, call)) => response.ok()?,
             () = deposed(&mut now, leader) => return None,
         };
         let result = response.and_then(from_read_index);

@@ -25,11 +25,8 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The key history that is compacted. Tests replace it with a fake.
 pub(crate) trait History: Send + Sync {
-    /// The newest revision.
     fn revision(&self) -> Revision;
-    /// The revision of the last compaction.
     fn compacted(&self) -> Revision;
-    /// Whether this replica is the serving leader.
     fn is_leader(&self) -> bool;
     /// Compacts to `revision`. Returns true on success, or if the history was already compacted that far.
     fn compact(&self, revision: Revision) -> impl Future<Output = bool> + Send;
@@ -61,7 +58,6 @@ pub(crate) async fn run(setting: AutoCompaction, history: impl History, stop: Ca
     }
 }
 
-/// The [`History`] of a running replica.
 pub(crate) struct ReplicaHistory {
     pub(crate) applied_state: AppliedState,
     pub(crate) proposer: Proposer,
@@ -85,14 +81,14 @@ impl History for ReplicaHistory {
         let command = Command::CompactKv { revision: revision.0 };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         match self.proposer.propose(&command, None, deadline).await {
-            Ok(decided) => match decided.outcome {
+            Ok(result) => match result.outcome {
                 Ok(_) => {
                     tracing::info!(revision = revision.0, "compacted the etcd key history");
                     true
                 }
                 Err(Refusal::KvCompacted { .. }) => true,
-                Err(refusal) => {
-                    tracing::debug!(%refusal, revision = revision.0, "could not compact the etcd key history");
+                Err(rejection) => {
+                    tracing::debug!(refusal = %rejection, revision = revision.0, "could not compact the etcd key history");
                     false
                 }
             },

@@ -48,7 +48,6 @@ pub(crate) struct ForwardedLeases {
     leadership: watch::Receiver<Leadership>,
 }
 
-/// The task that sends lease requests to the leader.
 pub(crate) struct ForwardedLeasesTask {
     pub(crate) me: NodeId,
     pub(crate) service: KvLeaseService,
@@ -91,7 +90,7 @@ impl ForwardedLeases {
     }
 
     /// Sends `request` to the leader. Returns `None` if the lease does not exist.
-    pub(crate) async fn ask(
+    pub(crate) async fn call(
         &self,
         request: LeaseRequest,
         deadline: Instant,
@@ -139,7 +138,7 @@ impl ForwardedLeasesTask {
         let leadership = self.leadership.borrow_and_update().clone();
         let count = batch.len().min(convert::REQUESTS_PER_CALL_MAX);
         let requests: Vec<_> = batch[..count].iter().map(|waiting| waiting.request).collect();
-        let Some(statuses) = self.ask(&leadership, requests).await else {
+        let Some(statuses) = self.call(&leadership, requests).await else {
             let _ = timeout(RECHECK, self.leadership.changed()).await;
             return;
         };
@@ -164,7 +163,7 @@ impl ForwardedLeasesTask {
     }
 
     /// Makes one call. Returns `None` on failure.
-    async fn ask(
+    async fn call(
         &mut self,
         leadership: &Leadership,
         requests: Vec<LeaseRequest>,
@@ -174,7 +173,7 @@ impl ForwardedLeasesTask {
         let result = if leader == self.me {
             let result = self
                 .service
-                .ask(&requests, Instant::now() + REQUEST_TIMEOUT)
+                .call(&requests, Instant::now() + REQUEST_TIMEOUT)
                 .await;
             let confirmed = |value| Conditional {
                 value,
@@ -189,7 +188,7 @@ impl ForwardedLeasesTask {
             let call = |request| async move { client.ask_leases(request).await };
             let response = tokio::select! {
                 biased;
-                response = timeout(REQUEST_TIMEOUT, self.stream.ask(&peer, message, call)) => response.ok()?,
+                response = timeout(REQUEST_TIMEOUT, self.stream.call(&peer, message, call)) => response.ok()?,
                 () = deposed(&mut now, leader) => return None,
             };
             response.and_then(convert::from_statuses)

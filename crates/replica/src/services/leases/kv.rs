@@ -23,7 +23,7 @@ pub(crate) struct KvLeaseService {
 
 impl KvLeaseService {
     /// Passes a read barrier, and then serves `requests` in order.
-    pub(crate) async fn ask(
+    pub(crate) async fn call(
         &self,
         requests: &[LeaseRequest],
         deadline: Instant,

@@ -15,7 +15,6 @@ use crate::consensus::transport::wire;
 use crate::requests::messages::{from_unavailable, to_timeout_ms, to_unavailable};
 use crate::requests::read_index::conditional::{Conditional, from_leader_term, to_condition};
 
-/// The limit on requests in one call.
 pub(crate) const REQUESTS_PER_CALL_MAX: usize = 8_192;
 /// As many idle leases as always fit in a peer message. Any others keep their full TTL.
 const IDLE_LEASES_MAX: usize = 400_000;
@@ -55,9 +54,9 @@ fn to_report(action: LeaseAction) -> Option<wire::KeeperNews> {
     use wire::keeper_news::What;
     let (what, at, host) = match action {
         LeaseAction::TimeToLive | LeaseAction::Renew => return None,
-        LeaseAction::Kept { at } => (What::Kept(wire::Blank {}), at, 0),
-        LeaseAction::Broke { at, host } => (What::Broke(wire::Blank {}), at, host),
-        LeaseAction::Back { at, host } => (What::Back(wire::Blank {}), at, host),
+        LeaseAction::HolderRenewed { at } => (What::Kept(wire::Blank {}), at, 0),
+        LeaseAction::HolderDisconnected { at, host } => (What::Broke(wire::Blank {}), at, host),
+        LeaseAction::HolderReconnected { at, host } => (What::Back(wire::Blank {}), at, host),
     };
     Some(wire::KeeperNews {
         what: Some(what),
@@ -75,9 +74,9 @@ fn from_report(news: Option<wire::KeeperNews>) -> LeaseAction {
     let now = Instant::now();
     let at = now.checked_sub(Duration::from_millis(ago_ms));
     match (what, at) {
-        (Some(What::Kept(_)), Some(at)) => LeaseAction::Kept { at },
-        (Some(What::Broke(_)), Some(at)) => LeaseAction::Broke { at, host },
-        (Some(What::Back(_)), Some(at)) => LeaseAction::Back { at, host },
+        (Some(What::Kept(_)), Some(at)) => LeaseAction::HolderRenewed { at },
+        (Some(What::Broke(_)), Some(at)) => LeaseAction::HolderDisconnected { at, host },
+        (Some(What::Back(_)), Some(at)) => LeaseAction::HolderReconnected { at, host },
         // The kind is unknown, or the event is older than this host's clock. So old a report no longer
         // matters.
         (_, None) | (None, _) => LeaseAction::TimeToLive,
@@ -223,9 +222,9 @@ mod tests {
             (7, 0, LeaseAction::Renew),
             (-7, 0, LeaseAction::TimeToLive),
             (8, connection, LeaseAction::Renew),
-            (9, connection, LeaseAction::Kept { at }),
-            (i64::MIN, connection, LeaseAction::Broke { at, host }),
-            (0, connection, LeaseAction::Back { at, host }),
+            (9, connection, LeaseAction::HolderRenewed { at }),
+            (i64::MIN, connection, LeaseAction::HolderDisconnected { at, host }),
+            (0, connection, LeaseAction::HolderReconnected { at, host }),
         ];
         let requests = actions.map(|(lease, connection, action)| LeaseRequest {
             lease,

@@ -111,7 +111,7 @@ impl Running {
                 KvLeaseNews::Ended(grant) => {
                     self.timers.stop(Leased::Kv(grant));
                     if let Some(guard) = &mut self.guard {
-                        guard.ended(grant);
+                        guard.on_lease_ended(grant);
                     }
                 }
             }
@@ -145,9 +145,9 @@ impl Running {
         now: Duration,
         spared: &mut usize,
     ) -> LeaseStatus {
-        if let LeaseAction::Back { at, host } = request.action {
+        if let LeaseAction::HolderReconnected { at, host } = request.action {
             if let Some(guard) = &mut self.guard {
-                *spared += guard.back(&mut self.timers, host, at);
+                *spared += guard.on_reconnected(&mut self.timers, host, at);
             }
             return LeaseStatus::Absent;
         }
@@ -206,7 +206,7 @@ impl Lessor {
     }
 
     /// Starts every timer at its full TTL plus jitter. Sessions also get the time that they need to resume.
-    pub(crate) fn claim(&self, term: Term, image: &Image) {
+    pub(crate) fn start_term(&self, term: Term, image: &Image) {
         quorate_types::sabotage!(StaleLeaderExpires => if self.running().is_some() {
             return;
         });
@@ -252,7 +252,7 @@ impl Lessor {
     }
 
     /// Stops all timers, because this replica no longer leads.
-    pub(crate) fn renounce(&self) {
+    pub(crate) fn end_term(&self) {
         quorate_types::sabotage!(StaleLeaderExpires => return;);
         let mut running = self.running();
         if let Some(ended) = running.take() {
@@ -309,7 +309,7 @@ impl Lessor {
         self.wake.notify_one();
     }
 
-    fn ended(&self, lease: LeaseId) {
+    fn on_lease_ended(&self, lease: LeaseId) {
         if let Some(running) = self.running().as_mut() {
             running.timers.stop(Leased::Session(lease));
         }
@@ -350,7 +350,6 @@ impl Lessor {
         Some(statuses)
     }
 
-    /// Returns the orphans among `leases`.
     fn orphans(&self, leases: &[KvGrant]) -> Vec<KvGrant> {
         let running = self.running();
         let guard = running.as_ref().and_then(|running| running.guard.as_ref());
@@ -453,7 +452,7 @@ pub(crate) async fn run(
                 // The watch fell too far behind. Restart the timers from the current state.
                 Err(Cancelled::Compacted { .. }) => {
                     let image = context.applied_state.image();
-                    lessor.claim(term, &image);
+                    lessor.start_term(term, &image);
                     match context.hub.watch(image.revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
@@ -479,7 +478,7 @@ fn follow(context: &JobContext, lessor: &Lessor, changes: &[quorate_machine::Cha
                     lessor.granted(lease);
                 }
             }
-            (Some(Resource::Session(session)), None) => lessor.ended(session.id),
+            (Some(Resource::Session(session)), None) => lessor.on_lease_ended(session.id),
             _ => {}
         }
     }

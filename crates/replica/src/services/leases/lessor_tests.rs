@@ -42,7 +42,7 @@ async fn the_lease_policy_neither_shortens_nor_extends_a_fenced_lease() {
         for (lease, end) in [(1, ordinary_end), (fenced, TTL)] {
             let mut machine = Machine::genesis();
             let lessor = Lessor::new(Some(Duration::from_secs(1)), OrphanCounters::default());
-            lessor.claim(Term(1), &machine.image());
+            lessor.start_term(Term(1), &machine.image());
             let ttl_s = TTL.as_secs();
             let level = quorate_machine::FEATURE_LEVEL_MAX;
             let commands = [
@@ -54,7 +54,7 @@ async fn the_lease_policy_neither_shortens_nor_extends_a_fenced_lease() {
                 assert!(applied.expect("applies").outcome.is_ok());
             }
             let (leases, now) = (machine.image().kv_leases(), Instant::now());
-            let broke = breaks.then_some(LeaseAction::Broke { at: now, host: 1 });
+            let broke = breaks.then_some(LeaseAction::HolderDisconnected { at: now, host: 1 });
             for action in [LeaseAction::Renew].into_iter().chain(broke) {
                 let request = LeaseRequest {
                     lease,
@@ -78,7 +78,7 @@ async fn a_renewal_that_waited_through_an_election_does_not_end_its_lease() {
     let (lessor, arrived) = (Lessor::new(None, OrphanCounters::default()), Instant::now());
     let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
     advance(2 * ttl).await;
-    lessor.claim(Term(2), &image);
+    lessor.start_term(Term(2), &image);
     assert_eq!(lessor.renew(session, arrived), Some(ttl));
     advance(ttl - Duration::from_millis(1)).await;
     assert_eq!(lessor.take_due(&[]), []);
@@ -92,7 +92,7 @@ async fn no_session_expires_while_others_are_still_resuming() {
     let image = with_sessions(COUNT);
     let leases: Vec<_> = image.leases().collect();
     let lessor = Lessor::new(None, OrphanCounters::default());
-    lessor.claim(Term(1), &image);
+    lessor.start_term(Term(1), &image);
     let reconnect_period = resume_within(COUNT) * RECONNECT_PERIODS;
     // The sessions return one by one, which takes far longer than a TTL.
     for lease in &leases[..10] {
@@ -133,7 +133,7 @@ async fn repeated_reconnect_periods_do_not_keep_a_session_alive() {
     let began = Instant::now();
     let reconnect_period = resume_within(COUNT) * RECONNECT_PERIODS;
     for term in 1.. {
-        lessor.claim(Term(term), &image);
+        lessor.start_term(Term(term), &image);
         lessor.inherit(&lessor.idle_in(Term(term - 1)).expect("an earlier term"));
         advance(reconnect_period / 2).await;
         lessor.confirmed(Instant::now());
@@ -141,7 +141,7 @@ async fn repeated_reconnect_periods_do_not_keep_a_session_alive() {
             break;
         }
         assert!(began.elapsed() < RECONNECT_WAIT_MAX * 2, "no session has expired");
-        lessor.renounce();
+        lessor.end_term();
     }
     assert!(
         began.elapsed() > RECONNECT_WAIT_MAX,
@@ -155,11 +155,11 @@ async fn idle_time_adds_up_when_a_leader_keeps_losing_its_majority() {
     let lessor = Lessor::new(None, OrphanCounters::default());
     let mut due = Vec::new();
     for _ in 0..3 {
-        lessor.claim(Term(2), &image);
+        lessor.start_term(Term(2), &image);
         advance(Duration::from_millis(SESSION_TTL_MS_MIN * 2 / 5)).await;
         lessor.confirmed(Instant::now());
         due.push(lessor.take_due(&[]).len());
-        lessor.renounce();
+        lessor.end_term();
         advance(Duration::from_secs(60)).await;
     }
     assert_eq!(due, [0, 0, 1]);
@@ -170,10 +170,10 @@ async fn timers_that_restart_within_a_term_ignore_the_previous_leader() {
     let image = with_sessions(1);
     let session = image.leases().next().expect("a session").id;
     let lessor = Lessor::new(None, OrphanCounters::default());
-    lessor.claim(Term(2), &image);
+    lessor.start_term(Term(2), &image);
     assert_eq!(lessor.idle_in(Term(2)), None, "it may still renew");
     let ttl = lessor.renew(session, Instant::now()).expect("it lives");
-    lessor.claim(Term(2), &image);
+    lessor.start_term(Term(2), &image);
     lessor.inherit(&[(Leased::Session(session), ttl)]);
     advance(ttl / 2).await;
     assert_eq!(lessor.take_due(&[]), []);

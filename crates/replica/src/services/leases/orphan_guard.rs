@@ -52,8 +52,10 @@ impl OrphanGuard {
                 Some(_) => self.orphans.renewed(lease, connection, arrived),
                 None => Vec::new(),
             },
-            LeaseAction::Kept { at } => self.orphans.kept(lease, connection, self.since_start(at)),
-            LeaseAction::Broke { at, host } => {
+            LeaseAction::HolderRenewed { at } => {
+                self.orphans.on_renewed(lease, connection, self.since_start(at))
+            }
+            LeaseAction::HolderDisconnected { at, host } => {
                 let at = self.since_start(at);
                 let broke = Break { connection, host, at };
                 let (is_orphan, spared) = self.orphans.check_break(lease, broke);
@@ -63,15 +65,15 @@ impl OrphanGuard {
                 }
                 spared
             }
-            LeaseAction::TimeToLive | LeaseAction::Back { .. } => Vec::new(),
+            LeaseAction::TimeToLive | LeaseAction::HolderReconnected { .. } => Vec::new(),
         };
         clear(timers, &spared)
     }
 
     /// Records that a client on `host` has reconnected. Returns the number of leases that are no longer
     /// orphans.
-    pub(crate) fn back(&mut self, timers: &mut LeaseTimers, host: u64, at: Instant) -> usize {
-        let spared = self.orphans.back(host, self.since_start(at));
+    pub(crate) fn on_reconnected(&mut self, timers: &mut LeaseTimers, host: u64, at: Instant) -> usize {
+        let spared = self.orphans.on_reconnected(host, self.since_start(at));
         clear(timers, &spared)
     }
 
@@ -79,9 +81,8 @@ impl OrphanGuard {
         self.orphans.is_orphan(lease)
     }
 
-    /// Drops the state of a lease that has ended.
-    pub(crate) fn ended(&mut self, lease: KvGrant) {
-        self.orphans.ended(lease);
+    pub(crate) fn on_lease_ended(&mut self, lease: KvGrant) {
+        self.orphans.on_lease_ended(lease);
     }
 
     fn since_start(&self, at: Instant) -> Duration {
@@ -141,9 +142,9 @@ mod tests {
             self.guard.take(&mut self.timers, LEASE, request, ms(arrived))
         }
 
-        fn broke(&self, at: u64) -> LeaseAction {
+        fn on_disconnected(&self, at: u64) -> LeaseAction {
             let at = self.started + ms(at);
-            LeaseAction::Broke { at, host: HOST }
+            LeaseAction::HolderDisconnected { at, host: HOST }
         }
     }
 
@@ -160,7 +161,7 @@ mod tests {
         ];
         for (name, at, arrived, want) in cases {
             let mut leader = Leader::new();
-            let broke = leader.broke(at);
+            let broke = leader.on_disconnected(at);
             assert_eq!(leader.report(1, broke, arrived), 0, "{name}");
             assert_eq!(leader.timers.next_due(), Some(ms(want)), "{name}");
             assert!(leader.guard.is_orphan(LEASE), "{name}");
@@ -170,7 +171,7 @@ mod tests {
     #[test]
     fn a_spared_lease_gets_its_timer_back() {
         let mut leader = Leader::new();
-        let broke = leader.broke(20_000);
+        let broke = leader.on_disconnected(20_000);
         leader.report(1, broke, 20_100);
         leader.report(1, broke, 20_500);
         assert_eq!(leader.timers.next_due(), Some(ms(21_000)), "reported twice");
@@ -181,12 +182,12 @@ mod tests {
         );
         assert_eq!(leader.timers.next_due(), Some(ms(21_000)));
         let at = leader.started + ms(20_500);
-        assert_eq!(leader.guard.back(&mut leader.timers, HOST, at), 1);
+        assert_eq!(leader.guard.on_reconnected(&mut leader.timers, HOST, at), 1);
         assert_eq!(leader.timers.next_due(), Some(ms(70_000)));
         assert!(!leader.guard.is_orphan(LEASE));
 
         let mut leader = Leader::new();
-        let broke = leader.broke(20_000);
+        let broke = leader.on_disconnected(20_000);
         leader.report(1, broke, 20_100);
         assert_eq!(leader.report(2, LeaseAction::Renew, 20_600), 1);
         assert_eq!(leader.timers.next_due(), Some(ms(80_600)));

@@ -73,7 +73,6 @@ impl Orphans {
         connection != 0 && orphan.is_some_and(|orphan| orphan.broke.connection == connection)
     }
 
-    /// Records a renewal, and returns the leases that it spares.
     pub(crate) fn renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
         let before = self.holders.insert(lease, Renewal { connection, at });
         let mut spared = Vec::new();
@@ -91,7 +90,7 @@ impl Orphans {
     }
 
     /// Records an earlier renewal that a replica reports because this leader may not know of it.
-    pub(crate) fn kept(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
+    pub(crate) fn on_renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
         let is_newer = self.holders.get(&lease).is_none_or(|known| known.at < at);
         match is_newer && !self.is_late(lease, connection) {
             true => self.renewed(lease, connection, at),
@@ -100,7 +99,7 @@ impl Orphans {
     }
 
     /// Records that `host` opened a keepalive stream and sent nothing on it.
-    pub(crate) fn back(&mut self, host: u64, at: Duration) -> Vec<Spared> {
+    pub(crate) fn on_reconnected(&mut self, host: u64, at: Duration) -> Vec<Spared> {
         self.record_sign(SignOfLife::Host(host), at)
     }
 
@@ -138,8 +137,7 @@ impl Orphans {
         self.orphans.contains_key(&lease)
     }
 
-    /// Drops the state of a lease that has ended.
-    pub(crate) fn ended(&mut self, lease: KvGrant) {
+    pub(crate) fn on_lease_ended(&mut self, lease: KvGrant) {
         self.holders.remove(&lease);
         self.orphans.remove(&lease);
     }
@@ -164,7 +162,6 @@ impl Orphans {
     }
 }
 
-/// What a sign of life refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SignOfLife {
     /// The program that had this connection.
@@ -242,12 +239,12 @@ mod tests {
     #[derive(Debug, Clone, Copy)]
     enum Event {
         Renewed(i64, u64, u64),
-        Kept(i64, u64, u64),
+        Reported(i64, u64, u64),
         /// Lease, connection, when.
-        Broke(i64, u64, u64),
-        Back(u64, u64),
+        Disconnect(i64, u64, u64),
+        Reconnect(u64, u64),
     }
-    use Event::{Back, Broke, Kept, Renewed};
+    use Event::{Disconnect, Reconnect, Renewed, Reported};
 
     /// Applies `events`, and returns the orphaned leases.
     fn orphans(events: &[Event]) -> Vec<i64> {
@@ -258,9 +255,9 @@ mod tests {
                     orphans.renewed(lease(id), by, ms(at))
                 }
                 Renewed(..) => Vec::new(),
-                Kept(id, by, at) => orphans.kept(lease(id), by, ms(at)),
-                Back(host, at) => orphans.back(host, ms(at)),
-                Broke(id, connection, at) => {
+                Reported(id, by, at) => orphans.on_renewed(lease(id), by, ms(at)),
+                Reconnect(host, at) => orphans.on_reconnected(host, ms(at)),
+                Disconnect(id, connection, at) => {
                     let broke = Break {
                         connection,
                         host: HOST,
@@ -281,15 +278,15 @@ mod tests {
     #[test]
     fn a_break_orphans_a_lease_unless_its_holder_is_alive() {
         let cases: &[(&str, &[Event], &[i64])] = &[
-            ("nothing is known of it", &[Broke(1, 1, 10)], &[1]),
+            ("nothing is known of it", &[Disconnect(1, 1, 10)], &[1]),
             (
                 "its holder's connection broke",
-                &[Renewed(1, 1, 5), Broke(1, 1, 10)],
+                &[Renewed(1, 1, 5), Disconnect(1, 1, 10)],
                 &[1],
             ),
             (
                 "another keeps it",
-                &[Renewed(1, 1, 5), Renewed(1, 2, 6), Broke(1, 1, 10)],
+                &[Renewed(1, 1, 5), Renewed(1, 2, 6), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
@@ -298,23 +295,23 @@ mod tests {
                     Renewed(1, 1, 5),
                     Renewed(1, 2, 6),
                     Renewed(1, 1, 7),
-                    Broke(1, 1, 2_007),
+                    Disconnect(1, 1, 2_007),
                 ],
                 &[1],
             ),
             (
                 "it is renewed on another connection",
-                &[Renewed(1, 1, 5), Broke(1, 1, 10), Renewed(1, 2, 20)],
+                &[Renewed(1, 1, 5), Disconnect(1, 1, 10), Renewed(1, 2, 20)],
                 &[],
             ),
             (
                 "or on an unknown connection",
-                &[Renewed(1, 1, 5), Broke(1, 1, 10), Renewed(1, 0, 20)],
+                &[Renewed(1, 1, 5), Disconnect(1, 1, 10), Renewed(1, 0, 20)],
                 &[],
             ),
             (
                 "a late renewal from the broken connection",
-                &[Renewed(1, 1, 5), Broke(1, 1, 10), Renewed(1, 1, 9)],
+                &[Renewed(1, 1, 5), Disconnect(1, 1, 10), Renewed(1, 1, 9)],
                 &[1],
             ),
             (
@@ -323,9 +320,9 @@ mod tests {
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
                     Renewed(3, 4, 5),
-                    Broke(1, 1, 10),
-                    Broke(2, 1, 10),
-                    Broke(3, 4, 10),
+                    Disconnect(1, 1, 10),
+                    Disconnect(2, 1, 10),
+                    Disconnect(3, 4, 10),
                     Renewed(2, 2, 20),
                 ],
                 &[3],
@@ -336,19 +333,19 @@ mod tests {
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
                     Renewed(2, 2, 20),
-                    Broke(1, 1, 10),
-                    Broke(2, 1, 10),
+                    Disconnect(1, 1, 10),
+                    Disconnect(2, 1, 10),
                 ],
                 &[],
             ),
             (
                 "a new leader hears of both, in either order",
-                &[Broke(1, 1, 10), Broke(2, 1, 10), Kept(2, 2, 20)],
+                &[Disconnect(1, 1, 10), Disconnect(2, 1, 10), Reported(2, 2, 20)],
                 &[],
             ),
             (
-                "the other",
-                &[Kept(2, 2, 20), Broke(1, 1, 10), Broke(2, 1, 10)],
+                "the same, in the other order",
+                &[Reported(2, 2, 20), Disconnect(1, 1, 10), Disconnect(2, 1, 10)],
                 &[],
             ),
             (
@@ -357,7 +354,7 @@ mod tests {
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
                     Renewed(2, 2, 6),
-                    Broke(1, 1, 2_007),
+                    Disconnect(1, 1, 2_007),
                 ],
                 &[1],
             ),
@@ -367,51 +364,63 @@ mod tests {
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
                     Renewed(2, 2, 6),
-                    Broke(1, 1, 2_006),
+                    Disconnect(1, 1, 2_006),
                 ],
                 &[],
             ),
             (
                 "the same, as a new leader hears of it",
-                &[Broke(1, 1, 2_006), Broke(2, 1, 2_006), Kept(2, 2, 6)],
+                &[
+                    Disconnect(1, 1, 2_006),
+                    Disconnect(2, 1, 2_006),
+                    Reported(2, 2, 6),
+                ],
                 &[],
             ),
-            ("a client is back", &[Broke(1, 1, 10), Back(HOST, 20)], &[]),
+            (
+                "a client is back",
+                &[Disconnect(1, 1, 10), Reconnect(HOST, 20)],
+                &[],
+            ),
             (
                 "it is known to be back first",
-                &[Back(HOST, 20), Broke(1, 1, 10)],
+                &[Reconnect(HOST, 20), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
                 "it was back before its old connection's end was noticed",
-                &[Back(HOST, 9), Broke(1, 1, 509)],
+                &[Reconnect(HOST, 9), Disconnect(1, 1, 509)],
                 &[],
             ),
             (
                 "it came long before the break",
-                &[Back(HOST, 9), Broke(1, 1, 510)],
+                &[Reconnect(HOST, 9), Disconnect(1, 1, 510)],
                 &[1],
             ),
-            ("another host's", &[Broke(1, 1, 10), Back(7, 20)], &[1]),
+            ("another host's", &[Disconnect(1, 1, 10), Reconnect(7, 20)], &[1]),
             (
                 "an old report of its holder",
-                &[Renewed(1, 2, 8), Kept(1, 1, 5), Broke(1, 1, 10)],
+                &[Renewed(1, 2, 8), Reported(1, 1, 5), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
                 "a newer report",
-                &[Kept(1, 1, 5), Kept(1, 2, 8), Broke(1, 1, 10)],
+                &[Reported(1, 1, 5), Reported(1, 2, 8), Disconnect(1, 1, 10)],
                 &[],
             ),
-            ("reported twice", &[Broke(1, 1, 10), Broke(1, 1, 10)], &[1]),
+            (
+                "reported twice",
+                &[Disconnect(1, 1, 10), Disconnect(1, 1, 10)],
+                &[1],
+            ),
             (
                 "reported again after it was renewed elsewhere",
-                &[Broke(1, 1, 10), Renewed(1, 2, 20), Broke(1, 1, 10)],
+                &[Disconnect(1, 1, 10), Renewed(1, 2, 20), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
                 "the next connection breaks, too",
-                &[Broke(1, 1, 10), Renewed(1, 2, 20), Broke(1, 2, 30)],
+                &[Disconnect(1, 1, 10), Renewed(1, 2, 20), Disconnect(1, 2, 30)],
                 &[1],
             ),
         ];
@@ -430,7 +439,7 @@ mod tests {
         };
         orphans.renewed(lease(1), 1, ms(5));
         orphans.orphaned(lease(1), broke, END);
-        orphans.ended(lease(1));
+        orphans.on_lease_ended(lease(1));
         assert!(!orphans.is_orphan(lease(1)));
         assert!(orphans.holders.is_empty());
     }
@@ -439,7 +448,7 @@ mod tests {
     fn a_break_older_than_an_evicted_sign_is_ignored() {
         let mut orphans = Orphans::default();
         for host in 0..=u64::try_from(SIGNS_MAX).expect("few") {
-            orphans.back(1_000 + host, ms(100 + host));
+            orphans.on_reconnected(1_000 + host, ms(100 + host));
         }
         let broke = |at| Break {
             connection: 1,

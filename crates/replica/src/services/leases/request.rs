@@ -13,7 +13,6 @@ pub(crate) struct LeaseRequest {
     pub(crate) action: LeaseAction,
 }
 
-/// The kind of a [`LeaseRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseAction {
     /// Returns the remaining time.
@@ -21,11 +20,11 @@ pub(crate) enum LeaseAction {
     /// Renews the lease.
     Renew,
     /// Reports that this connection renewed the lease at `at`.
-    Kept { at: Instant },
+    HolderRenewed { at: Instant },
     /// Reports that the holder's connection broke. `host` identifies the client's host; 0 if unknown.
-    Broke { at: Instant, host: u64 },
+    HolderDisconnected { at: Instant, host: u64 },
     /// Reports that a client on `host` opened a keepalive stream and sent nothing on it. It names no lease.
-    Back { at: Instant, host: u64 },
+    HolderReconnected { at: Instant, host: u64 },
 }
 
 /// A replica's report to the leader about the connection of a lease holder. See
@@ -64,9 +63,9 @@ impl HolderEvent {
             what,
         } = self;
         let (lease, action) = match what {
-            HolderEventKind::Renewed(lease) => (lease, LeaseAction::Kept { at }),
-            HolderEventKind::Disconnected(lease) => (lease, LeaseAction::Broke { at, host }),
-            HolderEventKind::Reconnected => (0, LeaseAction::Back { at, host }),
+            HolderEventKind::Renewed(lease) => (lease, LeaseAction::HolderRenewed { at }),
+            HolderEventKind::Disconnected(lease) => (lease, LeaseAction::HolderDisconnected { at, host }),
+            HolderEventKind::Reconnected => (0, LeaseAction::HolderReconnected { at, host }),
         };
         LeaseRequest {
             lease,
@@ -76,7 +75,6 @@ impl HolderEvent {
     }
 }
 
-/// The leader's response to a [`LeaseRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseStatus {
     Absent,

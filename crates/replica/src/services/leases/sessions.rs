@@ -40,11 +40,8 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Opens a session, and fences any live session of the same worker.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. After an unknown outcome, open again: that fences the session that may have been
-    /// opened.
+    /// Opens a session, and fences any live session of the same worker. After an unknown outcome, open again:
+    /// that fences the session that may have been opened.
     pub async fn open(
         &self,
         worker: Worker,
@@ -52,9 +49,9 @@ impl Sessions {
         deadline: Instant,
     ) -> Result<Result<Grant, Refusal>, Unavailable> {
         let command = Command::OpenSession(OpenSession { worker, ttl_ms });
-        let decided = self.proposer.propose(&command, None, deadline).await?;
+        let result = self.proposer.propose(&command, None, deadline).await?;
         let resume_within = resume_within(self.applied_state.image().counts().sessions);
-        Ok(decided.outcome.map(|reply| match reply {
+        Ok(result.outcome.map(|reply| match reply {
             Reply::SessionOpened { session, epoch, .. } => Grant {
                 session,
                 epoch,
@@ -65,10 +62,8 @@ impl Sessions {
         }))
     }
 
-    /// Renews a session. This also resumes it after its stream broke.
-    ///
-    /// # Errors
-    /// [`Unavailable`]. The session's state is then unknown; retry at the leader.
+    /// Renews a session. This also resumes it after its stream broke. After an error, the session's state is
+    /// unknown; retry at the leader.
     pub async fn renew(
         &self,
         session: LeaseId,
@@ -107,10 +102,7 @@ impl Sessions {
         }
     }
 
-    /// Ends a session.
-    ///
-    /// # Errors
-    /// [`Unavailable`]; closing again is harmless.
+    /// Ends a session. Closing again is harmless.
     pub async fn close(
         &self,
         session: LeaseId,
@@ -118,7 +110,7 @@ impl Sessions {
         deadline: Instant,
     ) -> Result<Result<(), Refusal>, Unavailable> {
         let command = Command::CloseSession(quorate_machine::CloseSession { session, epoch });
-        let decided = self.proposer.propose(&command, None, deadline).await?;
-        Ok(decided.outcome.map(|_| ()))
+        let result = self.proposer.propose(&command, None, deadline).await?;
+        Ok(result.outcome.map(|_| ()))
     }
 }

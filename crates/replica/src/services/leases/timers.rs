@@ -12,7 +12,6 @@ use std::time::Duration;
 use quorate_machine::{KvGrant, LeaseId};
 use quorate_types::NodeId;
 
-/// The lease that a timer belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Leased {
     /// A worker's session.
@@ -24,7 +23,6 @@ pub(crate) enum Leased {
 /// A lease, and how long successive leaders have waited for its renewal.
 pub(crate) type Idle = (Leased, Duration);
 
-/// The timers of all leases.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTimers {
     /// When the timers started. A renewal that has waited through an election may be older than a whole TTL.
@@ -39,13 +37,10 @@ pub(crate) struct LeaseTimers {
 #[derive(Debug)]
 struct Timer {
     ttl: Duration,
-    /// When the TTL runs out.
     ttl_ends: Duration,
     /// When the lease is due: `ttl_ends`, unless a grace period or an extension has moved it.
     expires_at: Duration,
-    /// When the newest renewal arrived.
     renewed_at: Duration,
-    /// Its expiry was proposed.
     expiring: bool,
     /// For each follower, `ttl_ends` after the last renewal that it forwarded.
     ends_via: Vec<(NodeId, Duration)>,
@@ -142,7 +137,6 @@ impl LeaseTimers {
         known.map(|(_, ends)| *ends).chain(unknown).max()
     }
 
-    /// Starts the timer of a lease, unless it already has one.
     pub(crate) fn start_new(&mut self, lease: Leased, ttl: Duration, now: Duration) {
         if !self.timers.contains_key(&lease) {
             self.start(lease, ttl, now);
@@ -229,7 +223,6 @@ impl LeaseTimers {
         }
     }
 
-    /// When the next lease is due.
     pub(crate) fn next_due(&self) -> Option<Duration> {
         self.due.first().map(|(expires_at, _)| *expires_at)
     }

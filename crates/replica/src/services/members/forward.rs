@@ -34,7 +34,6 @@ pub(crate) struct MemberChanges {
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
-/// The result of one attempt.
 #[derive(Debug, Clone, PartialEq)]
 enum Attempt {
     /// The attempt ended with this result.
@@ -129,11 +128,12 @@ fn check_relocated(change: &MemberChange, members: MemberList) -> Result<MemberL
             relocation.node == member.node && relocation.peer_address != member.peer_address
         })
     };
-    match members.iter().any(is_elsewhere) {
-        true => Err(MemberError::Address(
+    if members.iter().any(is_elsewhere) {
+        Err(MemberError::Address(
             "the leader's version cannot change a member's address; upgrade it first".to_owned(),
-        )),
-        false => Ok(members),
+        ))
+    } else {
+        Ok(members)
     }
 }
 

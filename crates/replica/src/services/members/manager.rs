@@ -20,7 +20,7 @@ use crate::consensus::membership::plan::{self, Admission, Step, View};
 use crate::consensus::membership::{
     Applicant, JoinError, MemberChange, MemberError, Relocation, attributes, relocation,
 };
-use crate::consensus::transport::identify::ask;
+use crate::consensus::transport::identify::identify_peer;
 use crate::consensus::{Consensus, MembershipEdit};
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
@@ -30,7 +30,6 @@ use crate::state::applied::AppliedState;
 const REQUESTS_MAX: usize = 16;
 /// The leader stops waiting for a change after this time. The change may still commit.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval between checks for unfinished changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 type Done<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
@@ -161,7 +160,7 @@ impl MemberManagerTask {
         let view = self.view()?;
         match plan::change(&view, change)? {
             Step::Nothing => self.withdraw(&view, &change.remove).await,
-            Step::HandOver { to } => {
+            Step::TransferLeadership { to } => {
                 if !view.voters.contains(&to) {
                     tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
                     self.write(MembershipEdit::AddVoterIds(BTreeSet::from([to])))
@@ -226,7 +225,7 @@ impl MemberManagerTask {
         // reach it.
         if !self.etcd_membership || view.members.len() > 1 {
             let responding = relocation::responding(&view, &member, &self.consensus.peers.network()).await;
-            if relocation::step(&view, member.node, &responding)? == relocation::Step::HandOver {
+            if relocation::step(&view, member.node, &responding)? == relocation::Step::TransferLeadership {
                 return Err(self.transfer_leadership(None).await);
             }
         }
@@ -244,7 +243,7 @@ impl MemberManagerTask {
         }
         // A copy of a data directory must not draw the member's clients to itself.
         if view.members.len() > 1 {
-            let found = ask(
+            let found = identify_peer(
                 &member.name,
                 &member.peer_address,
                 &self.consensus.peers.network(),
@@ -330,12 +329,12 @@ impl MemberManagerTask {
         let mut count = 1;
         loop {
             let deadline = Instant::now() + CHANGE_TIMEOUT;
-            let decided = self
+            let result = self
                 .proposer
                 .propose(&Command::AllocId(AllocId { count }), None, deadline)
                 .await;
             // An id that was allocated and not used is lost, which harms nothing.
-            let Ok(Ok(Reply::IdsAllocated { first, count: given })) = decided.map(|decided| decided.outcome)
+            let Ok(Ok(Reply::IdsAllocated { first, count: given })) = result.map(|result| result.outcome)
             else {
                 return Err(MemberError::NotLeader);
             };

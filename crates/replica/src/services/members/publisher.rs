@@ -20,7 +20,6 @@ use crate::requests::routing::connection_to;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The task that publishes this replica's name and addresses.
 pub(crate) struct Publisher {
     pub(crate) configured: MemberConfig,
     pub(crate) etcd_membership: bool,

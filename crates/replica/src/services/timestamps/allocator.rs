@@ -99,8 +99,7 @@ impl Allocator {
         self.is_low = until_ms == from_ms;
     }
 
-    /// Records that the cluster rejected a reservation.
-    pub(crate) fn refused(&mut self) {
+    pub(crate) fn on_rejected(&mut self) {
         self.is_low = false;
     }
 }
@@ -175,7 +174,7 @@ mod tests {
         assert_eq!(need(&mut allocator, 1_500), None);
         assert_eq!(parts(allocator.take(1, at(90_000))), None, "after a pause");
         assert_eq!(need(&mut allocator, 90_000), Some(93_000));
-        allocator.refused();
+        allocator.on_rejected();
         assert_eq!(need(&mut allocator, 90_000), None);
     }
 

@@ -96,14 +96,14 @@ impl TimestampOracle {
 
     /// Starts a leader term. The first reservation sets the actual range. `image` predicts where it starts,
     /// and shows whether timestamps are in use.
-    pub(crate) fn claim(&self, term: Term, image: &Image) {
+    pub(crate) fn start_term(&self, term: Term, image: &Image) {
         let allocator = Allocator::begin(image.timestamp_bound_ms(), self.clocks());
         *self.leader_term() = Some(Reservations { term, allocator });
         self.updates.send_replace(None);
     }
 
     /// Drops the reserved time, because this replica no longer leads.
-    pub(crate) fn renounce(&self) {
+    pub(crate) fn end_term(&self) {
         *self.leader_term() = None;
         self.updates.send_replace(None);
     }
@@ -150,7 +150,7 @@ impl TimestampOracle {
     }
 
     /// Applies the outcome of a reservation, and returns the pause before the next one.
-    fn decided(&self, outcome: Result<Reply, Refusal>) -> Duration {
+    fn on_outcome(&self, outcome: Result<Reply, Refusal>) -> Duration {
         match outcome {
             Ok(Reply::TimestampsReserved { from_ms, until_ms }) => {
                 self.with_allocator(|allocator, _| allocator.reserved(from_ms, until_ms));
@@ -158,9 +158,9 @@ impl TimestampOracle {
                 Duration::ZERO
             }
             Ok(other) => unreachable!("a reservation returns a range, not {other:?}"),
-            Err(refusal) => {
-                self.with_allocator(|allocator, _| allocator.refused());
-                self.updates.send_replace(Some(refusal));
+            Err(rejection) => {
+                self.with_allocator(|allocator, _| allocator.on_rejected());
+                self.updates.send_replace(Some(rejection));
                 REJECTED_PAUSE
             }
         }
@@ -185,13 +185,13 @@ pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: 
                 Need::Reserve(until_ms) => {
                     quorate_types::sabotage!(WindowNotCommitted => {
                         let from_ms = context.applied_state.image().timestamp_bound_ms();
-                        oracle.decided(Ok(Reply::TimestampsReserved { from_ms, until_ms }));
+                        oracle.on_outcome(Ok(Reply::TimestampsReserved { from_ms, until_ms }));
                         continue;
                     });
                     let command = Command::ReserveTimestamps { until_ms };
                     let deadline = Instant::now() + PROPOSE_TIMEOUT;
                     match context.proposer.propose(&command, None, deadline).await {
-                        Ok(decided) => oracle.decided(decided.outcome),
+                        Ok(result) => oracle.on_outcome(result.outcome),
                         Err(error) => {
                             tracing::debug!(%error, "could not reserve a timestamp window");
                             RETRY_PAUSE
@@ -247,8 +247,8 @@ impl Timestamps {
                 Ok(Err(())) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
                 Err(_) => return Err(Unavailable::TimedOut),
             }
-            if let Some(refusal) = updates.borrow_and_update().clone() {
-                return Ok(Err(NoTimestamps::Refused(refusal)));
+            if let Some(rejection) = updates.borrow_and_update().clone() {
+                return Ok(Err(NoTimestamps::Refused(rejection)));
             }
         }
     }

@@ -30,7 +30,6 @@ const NS_PER_MS: u128 = 1_000_000;
 pub(crate) struct Clocks {
     /// Unix milliseconds.
     pub(crate) wall_ms: u64,
-    /// Nanoseconds of the monotonic clock.
     pub(crate) monotonic_ns: u64,
 }
 

@@ -7,9 +7,9 @@ use super::*;
 use crate::DiskOptions;
 use crate::disk::DiskStore;
 use crate::disk::record::from_entry;
+use crate::log_view::Lookup;
+use crate::log_view::sample::{at, entries};
 use crate::store::{Entry, Store, Vote};
-use crate::view::Lookup;
-use crate::view::sample::{at, entries};
 
 const CHUNK: usize = 700;
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::disk::directory::sync_directory;
-use crate::disk::facts::encode_snapshot;
 use crate::disk::files::{Files, FilesState};
+use crate::disk::metadata_db::encode_snapshot;
 use crate::disk::snapshot_dir::file_name;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::Snapshot;

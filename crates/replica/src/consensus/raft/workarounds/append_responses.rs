@@ -74,7 +74,6 @@ impl<S> TrackedRequests<S> {
         }
     }
 
-    /// For [`OrderedResponses::new`].
     pub(crate) fn order(&self) -> Arc<Order> {
         Arc::clone(&self.order)
     }

@@ -29,7 +29,6 @@ const BEYOND_THE_LOG: u64 = u64::MAX / 2;
 /// How long to wait for openraft before the lease is renewed again. Not longer than any heartbeat interval.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// The responses to a stream of heartbeats.
 pub(crate) fn respond(
     raft: Raft,
     store: Arc<dyn Store>,

@@ -14,7 +14,6 @@ use tokio::task::coop::unconstrained;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::{CommandBytes, EntryResult, TypeConfig};
 
-/// Results that are passed on in one go.
 const RESULTS_MAX: usize = 1_024;
 
 /// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has

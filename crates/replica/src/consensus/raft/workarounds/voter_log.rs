@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_voter_holds_is_answered() {
+    fn only_entries_that_the_voter_holds_are_acknowledged() {
         let (old, us) = (leader(6, 1), leader(7, 3));
         let granted = VoterLog {
             candidate: us,

@@ -12,11 +12,11 @@ use quorate_types::Position;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::error::{Fault, StoreError};
+use crate::error::{StoreError, StoreFault};
 use crate::limits::{QUEUE_BYTES_HARD, QUEUE_BYTES_SOFT};
+use crate::log_view::{LogView, Lookup, Violation, Write};
 use crate::stats::{Flushes, StoreStats};
 use crate::store::{Done, Entry, LogState};
-use crate::view::{LogView, Lookup, Violation, Write};
 
 /// Limits the size of a batch, which bounds how long its first write waits.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -54,8 +54,7 @@ pub(crate) struct Batch {
     bytes: usize,
 }
 
-/// What the writer does next.
-pub(crate) enum Work {
+pub(crate) enum WriterAction {
     Batch(Batch),
     /// Write this commit position, flush, and exit.
     Close(Option<Position>),
@@ -79,15 +78,13 @@ struct State {
 }
 
 /// Validates and queues the log's writes, and the reads that need the disk.
-pub(crate) struct Intake {
+pub(crate) struct LogQueue {
     state: Mutex<State>,
-    /// Wakes a writer that is a thread.
     writer_thread: Condvar,
-    /// Wakes a writer that is a task.
     writer_task: Notify,
     /// Notified when a batch completes or the store stops.
     progress: Notify,
-    fault: watch::Sender<Option<Arc<Fault>>>,
+    fault: watch::Sender<Option<Arc<StoreFault>>>,
 }
 
 /// Returns the callback unchanged, unless a planted bug acknowledges the write before it is durable.
@@ -99,7 +96,7 @@ fn maybe_sabotaged(done: Done) -> Done {
     done
 }
 
-impl Intake {
+impl LogQueue {
     pub(crate) fn new(view: LogView, log_bytes: u64, flushes: Flushes) -> Self {
         Self {
             state: Mutex::new(State {
@@ -165,7 +162,7 @@ impl Intake {
             }
             Err(violation) => {
                 drop(state);
-                done(Err(self.fail(Fault::invariant(&violation))));
+                done(Err(self.fail(StoreFault::invariant(&violation))));
             }
         }
     }
@@ -209,8 +206,7 @@ impl Intake {
         }
     }
 
-    /// Waits until the queue has capacity or the store has stopped.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         self.wait_until(|state| state.queue_bytes < QUEUE_BYTES_SOFT || state.open().is_err())
             .await;
     }
@@ -221,7 +217,6 @@ impl Intake {
         self.wake_writer();
     }
 
-    /// Waits until the store is closed or has failed.
     pub(crate) async fn closed_or_failed(&self) {
         self.wait_until(|state| state.stopped.is_some()).await;
     }
@@ -240,10 +235,10 @@ impl Intake {
     }
 
     /// Blocks the writer thread until there is work.
-    pub(crate) fn work_blocking(&self) -> Work {
+    pub(crate) fn next_action_blocking(&self) -> WriterAction {
         let mut state = self.lock();
         loop {
-            if let Some(work) = state.work() {
+            if let Some(work) = state.next_action() {
                 return work;
             }
             state = self
@@ -254,9 +249,9 @@ impl Intake {
     }
 
     /// Waits in the writer task until there is work.
-    pub(crate) async fn work(&self) -> Work {
+    pub(crate) async fn next_action(&self) -> WriterAction {
         loop {
-            if let Some(work) = self.lock().work() {
+            if let Some(work) = self.lock().next_action() {
                 return work;
             }
             // `notify_one` stores a permit if there is no waiter yet, and there is only one writer.
@@ -292,13 +287,13 @@ impl Intake {
     }
 
     /// Fails the batch and all queued and future requests, with this fault or an earlier one.
-    pub(crate) fn fail_batch(&self, batch: Batch, fault: Fault) {
+    pub(crate) fn fail_batch(&self, batch: Batch, fault: StoreFault) {
         let error = self.fail(fault);
         fail_jobs(batch.jobs, &error);
     }
 
     /// Stops the store. Fails all queued and future requests, with this fault or an earlier one.
-    pub(crate) fn fail(&self, fault: Fault) -> StoreError {
+    pub(crate) fn fail(&self, fault: StoreFault) -> StoreError {
         let fault = Arc::new(fault);
         let error = StoreError::Fault(Arc::clone(&fault));
         let first = self.stop(error);
@@ -358,7 +353,7 @@ impl Intake {
         }
     }
 
-    pub(crate) fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
+    pub(crate) fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {
         self.fault.subscribe()
     }
 
@@ -377,12 +372,12 @@ impl State {
         }
     }
 
-    fn work(&mut self) -> Option<Work> {
+    fn next_action(&mut self) -> Option<WriterAction> {
         if self.stopped.is_some() {
-            return Some(Work::Stop);
+            return Some(WriterAction::Stop);
         }
         if self.queue.is_empty() {
-            return self.closing.then(|| Work::Close(self.committed.take()));
+            return self.closing.then(|| WriterAction::Close(self.committed.take()));
         }
         let mut batch = Batch {
             jobs: Vec::new(),
@@ -404,7 +399,7 @@ impl State {
         if self.queue.is_empty() && batch.has_writes() {
             batch.committed = self.committed.take();
         }
-        Some(Work::Batch(batch))
+        Some(WriterAction::Batch(batch))
     }
 }
 

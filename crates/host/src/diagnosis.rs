@@ -4,8 +4,8 @@
 //! cannot be mistaken for a TLS alert, because the first byte of a server's SETTINGS frame is the high byte
 //! of a length, which is zero.
 //!
-//! Every read error is also recorded in a [`LastReadError`]. hyper discards an error that occurs before the first
-//! request is sent, and fails that request with only "connection closed".
+//! Every read error is also recorded in a [`LastReadError`]. hyper discards an error that occurs before the
+//! first request is sent, and fails that request with only "connection closed".
 
 use std::io;
 use std::pin::Pin;
@@ -42,15 +42,15 @@ impl LastReadError {
 pub(crate) struct Diagnosed {
     stream: Stream,
     has_read: bool,
-    mishap: LastReadError,
+    last_error: LastReadError,
 }
 
 impl Diagnosed {
-    pub(crate) fn new(stream: Stream, mishap: LastReadError) -> Self {
+    pub(crate) fn new(stream: Stream, last_error: LastReadError) -> Self {
         Self {
             stream,
             has_read: false,
-            mishap,
+            last_error,
         }
     }
 
@@ -77,7 +77,7 @@ impl AsyncRead for Diagnosed {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let result = ready!(self.poll_read_checked(cx, buffer));
-        Poll::Ready(result.inspect_err(|error| self.mishap.record(error)))
+        Poll::Ready(result.inspect_err(|error| self.last_error.record(error)))
     }
 }
 
@@ -110,8 +110,8 @@ mod tests {
         ];
         for (case, chunks, want) in cases {
             let (near, mut far) = duplex(64);
-            let mishap = LastReadError::default();
-            let mut near = Diagnosed::new(Stream::new(near), mishap.clone());
+            let last_error = LastReadError::default();
+            let mut near = Diagnosed::new(Stream::new(near), last_error.clone());
             let reading = async {
                 let mut all = Vec::new();
                 near.read_to_end(&mut all).await.map(|_| all)
@@ -126,7 +126,7 @@ mod tests {
             };
             let (read, ()) = tokio::join!(reading, writing);
             assert_eq!(read.ok().as_deref(), *want, "{case}");
-            let explained = mishap.explain("closed".to_owned());
+            let explained = last_error.explain("closed".to_owned());
             let cause = "closed: the server uses TLS but this client does not";
             assert_eq!(
                 explained.starts_with(cause),
@@ -134,7 +134,7 @@ mod tests {
                 "{case}: {explained}"
             );
             assert_eq!(
-                mishap.explain(explained.clone()),
+                last_error.explain(explained.clone()),
                 explained,
                 "{case}: the cause is appended only once"
             );

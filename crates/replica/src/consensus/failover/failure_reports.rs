@@ -26,25 +26,24 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 pub(crate) struct Report {
     pub(crate) from: NodeId,
     pub(crate) leader_term: LeaderTerm,
-    /// The witness's last log entry.
+    /// The reporter's last log entry.
     pub(crate) last: Option<Position>,
     /// How long the report counts after it arrived.
     pub(crate) valid_for: Duration,
 }
 
-/// The decision to hold an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Decision {
     pub(crate) leader_term: LeaderTerm,
     /// The candidate, which starts an election at once.
     pub(crate) best: NodeId,
-    /// This replica's rank among the witnesses; 0 if it is `best`.
+    /// This replica's rank among the reporters; 0 if it is `best`.
     pub(crate) rank: usize,
 }
 
-/// The reports of all witnesses, one per witness.
+/// One report per voter.
 #[derive(Debug)]
-pub(crate) struct Witnesses {
+pub(crate) struct FailureReports {
     me: NodeId,
     reports: BTreeMap<NodeId, (Report, Duration)>,
     /// The leader term that a majority has reported, and since when it has waited for the other voters.
@@ -53,7 +52,7 @@ pub(crate) struct Witnesses {
     decided: Option<(LeaderTerm, Duration)>,
 }
 
-impl Witnesses {
+impl FailureReports {
     pub(crate) fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -68,12 +67,10 @@ impl Witnesses {
         self.reports.insert(report.from, (report, now));
     }
 
-    /// Withdraws this replica's own report.
     pub(crate) fn withdraw_ours(&mut self) {
         self.reports.remove(&self.me);
     }
 
-    /// Whether this replica has an unexpired report about `leader_term`.
     pub(crate) fn have_reported(&self, now: Duration, leader_term: LeaderTerm) -> bool {
         self.reports
             .get(&self.me)
@@ -104,7 +101,7 @@ impl Witnesses {
         {
             return None;
         }
-        let witnesses: BTreeMap<NodeId, Option<Position>> = self
+        let reports: BTreeMap<NodeId, Option<Position>> = self
             .reports
             .values()
             .filter(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
@@ -112,22 +109,22 @@ impl Witnesses {
             .collect();
         let has_majority = || {
             quorate_types::sabotage!(NoWitnesses => return true;);
-            is_majority(voter_sets, |voter| witnesses.contains_key(voter))
+            is_majority(voter_sets, |voter| reports.contains_key(voter))
         };
         let is_voter = voter_sets.iter().any(|set| set.contains(&self.me));
-        if !is_voter || !witnesses.contains_key(&self.me) || !has_majority() {
+        if !is_voter || !reports.contains_key(&self.me) || !has_majority() {
             return None;
         }
         let since = waited
             .filter(|(of, _)| *of == leader_term)
             .map_or(now, |(_, since)| since);
         let mut voters = voter_sets.iter().flatten();
-        let all_reported = voters.all(|voter| *voter == leader_term.leader || witnesses.contains_key(voter));
+        let all_reported = voters.all(|voter| *voter == leader_term.leader || reports.contains_key(voter));
         if !all_reported && now < since + STRAGGLER_TIMEOUT {
             self.waiting_since = Some((leader_term, since));
             return None;
         }
-        let mut ranking: Vec<(Option<Position>, NodeId)> = witnesses
+        let mut ranking: Vec<(Option<Position>, NodeId)> = reports
             .into_iter()
             .filter(|(node, _)| voter_sets.iter().any(|set| set.contains(node)))
             .map(|(node, last)| (last, node))
@@ -152,11 +149,11 @@ mod tests {
 
     const ME: NodeId = NodeId(1);
     const VALID_FOR: Duration = Duration::from_millis(100);
-    const LEADER_TERM: LeaderTerm = LeaderTerm {
+    const TERM: LeaderTerm = LeaderTerm {
         term: Term(4),
         leader: NodeId(9),
     };
-    const OTHER: LeaderTerm = LeaderTerm {
+    const OLD_TERM: LeaderTerm = LeaderTerm {
         term: Term(3),
         leader: NodeId(9),
     };
@@ -176,7 +173,7 @@ mod tests {
     fn report(from: u64, index: u64) -> Report {
         Report {
             from: NodeId(from),
-            leader_term: LEADER_TERM,
+            leader_term: TERM,
             last: at(index),
             valid_for: VALID_FOR,
         }
@@ -184,21 +181,21 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn an_election_without_witnesses_would_be_noticed() {
+        fn an_election_without_failure_reports_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let result = std::panic::catch_unwind(|| with(Bug::NoWitnesses, who_may_act_and_who_runs));
+            let result = std::panic::catch_unwind(|| with(Bug::NoWitnesses, which_replica_may_act_and_which_campaigns));
             assert!(result.is_err());
         }
     }
 
-    /// (witness, leader term, last index, reported at)
+    /// (reporter, leader term, last index, reported at)
     type Seen = (u64, LeaderTerm, u64, u64);
 
     #[test]
-    fn who_may_act_and_who_runs() {
+    fn which_replica_may_act_and_which_campaigns() {
         let decision = |best, rank| {
             Some(Decision {
-                leader_term: LEADER_TERM,
+                leader_term: TERM,
                 best: NodeId(best),
                 rank,
             })
@@ -208,100 +205,79 @@ mod tests {
         let joint = [set(&[1, 2, 9]), set(&[1, 3, 4])];
         let cases: &[(&str, &[BTreeSet<NodeId>], &[Seen], Option<Decision>)] = &[
             ("no reports", &three, &[], None),
-            ("we alone", &three, &[(1, LEADER_TERM, 5, 0)], None),
-            ("another alone", &three, &[(2, LEADER_TERM, 5, 0)], None),
+            ("we alone", &three, &[(1, TERM, 5, 0)], None),
+            ("another alone", &three, &[(2, TERM, 5, 0)], None),
             (
                 "both survivors, ours is the longer log",
                 &three,
-                &[(1, LEADER_TERM, 6, 0), (2, LEADER_TERM, 5, 0)],
+                &[(1, TERM, 6, 0), (2, TERM, 5, 0)],
                 decision(1, 0),
             ),
             (
                 "both survivors, theirs is longer",
                 &three,
-                &[(1, LEADER_TERM, 5, 0), (2, LEADER_TERM, 6, 0)],
+                &[(1, TERM, 5, 0), (2, TERM, 6, 0)],
                 decision(2, 1),
             ),
             (
                 "equal logs: the larger node",
                 &three,
-                &[(1, LEADER_TERM, 5, 0), (2, LEADER_TERM, 5, 0)],
+                &[(1, TERM, 5, 0), (2, TERM, 5, 0)],
                 decision(2, 1),
             ),
             (
                 "their report is about another term",
                 &three,
-                &[(1, LEADER_TERM, 5, 0), (2, OTHER, 5, 0)],
+                &[(1, TERM, 5, 0), (2, OLD_TERM, 5, 0)],
                 None,
             ),
             (
                 "their report has expired",
                 &three,
-                &[(1, LEADER_TERM, 5, 150), (2, LEADER_TERM, 5, 0)],
+                &[(1, TERM, 5, 150), (2, TERM, 5, 0)],
                 None,
             ),
-            (
-                "two of five",
-                &five,
-                &[(1, LEADER_TERM, 5, 0), (2, LEADER_TERM, 5, 0)],
-                None,
-            ),
+            ("two of five", &five, &[(1, TERM, 5, 0), (2, TERM, 5, 0)], None),
             (
                 "three of five",
                 &five,
-                &[
-                    (1, LEADER_TERM, 5, 0),
-                    (2, LEADER_TERM, 5, 0),
-                    (3, LEADER_TERM, 7, 0),
-                ],
+                &[(1, TERM, 5, 0), (2, TERM, 5, 0), (3, TERM, 7, 0)],
                 decision(3, 2),
             ),
             (
                 "three of five without us",
                 &five,
-                &[
-                    (2, LEADER_TERM, 5, 0),
-                    (3, LEADER_TERM, 5, 0),
-                    (4, LEADER_TERM, 5, 0),
-                ],
+                &[(2, TERM, 5, 0), (3, TERM, 5, 0), (4, TERM, 5, 0)],
                 None,
             ),
             (
                 "a learner's report does not count",
                 &three,
-                &[(1, LEADER_TERM, 5, 0), (7, LEADER_TERM, 9, 0)],
+                &[(1, TERM, 5, 0), (7, TERM, 9, 0)],
                 None,
             ),
             (
                 "joint: a majority of the old set only",
                 &joint,
-                &[(1, LEADER_TERM, 5, 0), (2, LEADER_TERM, 5, 0)],
+                &[(1, TERM, 5, 0), (2, TERM, 5, 0)],
                 None,
             ),
             (
                 "joint: a majority of both sets",
                 &joint,
-                &[
-                    (1, LEADER_TERM, 5, 0),
-                    (2, LEADER_TERM, 5, 0),
-                    (3, LEADER_TERM, 4, 0),
-                ],
+                &[(1, TERM, 5, 0), (2, TERM, 5, 0), (3, TERM, 4, 0)],
                 decision(2, 1),
             ),
             (
                 "we are no voter",
                 &[set(&[2, 3, 9])],
-                &[
-                    (1, LEADER_TERM, 5, 0),
-                    (2, LEADER_TERM, 5, 0),
-                    (3, LEADER_TERM, 5, 0),
-                ],
+                &[(1, TERM, 5, 0), (2, TERM, 5, 0), (3, TERM, 5, 0)],
                 None,
             ),
-            ("no voters at all", &[], &[(1, LEADER_TERM, 5, 0)], None),
+            ("no voters at all", &[], &[(1, TERM, 5, 0)], None),
         ];
         for (name, voters, seen, want) in cases {
-            let mut witnesses = Witnesses::new(ME);
+            let mut reports = FailureReports::new(ME);
             for (from, leader_term, last, ms) in *seen {
                 let report = Report {
                     from: NodeId(*from),
@@ -309,11 +285,11 @@ mod tests {
                     last: at(*last),
                     valid_for: VALID_FOR,
                 };
-                witnesses.report(Duration::from_millis(*ms), report);
+                reports.report(Duration::from_millis(*ms), report);
             }
             let now = Duration::from_millis(seen.iter().map(|seen| seen.3).max().unwrap_or(0));
-            let decided = witnesses.decide(now, LEADER_TERM, voters);
-            let decided = decided.or_else(|| witnesses.decide(now + STRAGGLER_TIMEOUT, LEADER_TERM, voters));
+            let decided = reports.decide(now, TERM, voters);
+            let decided = decided.or_else(|| reports.decide(now + STRAGGLER_TIMEOUT, TERM, voters));
             assert_eq!(&decided, want, "{name}");
         }
     }
@@ -323,49 +299,45 @@ mod tests {
         let voters = [set(&[1, 2, 3, 4, 9])];
         let ms = Duration::from_millis;
         let three = || {
-            let mut witnesses = Witnesses::new(ME);
+            let mut reports = FailureReports::new(ME);
             for (from, index) in [(1, 5), (2, 5), (3, 7)] {
-                witnesses.report(ms(20), report(from, index));
+                reports.report(ms(20), report(from, index));
             }
-            assert_eq!(witnesses.decide(ms(20), LEADER_TERM, &voters), None);
-            witnesses
+            assert_eq!(reports.decide(ms(20), TERM, &voters), None);
+            reports
         };
-        let mut witnesses = three();
-        witnesses.report(ms(22), report(4, 8));
-        let decision = witnesses
-            .decide(ms(22), LEADER_TERM, &voters)
-            .expect("all are there");
+        let mut reports = three();
+        reports.report(ms(22), report(4, 8));
+        let decision = reports.decide(ms(22), TERM, &voters).expect("all are there");
         assert_eq!((decision.best, decision.rank), (NodeId(4), 3));
 
-        let mut witnesses = three();
-        assert_eq!(witnesses.decide(ms(25), LEADER_TERM, &voters), None);
-        let until = witnesses.waits_until().expect("it waits");
+        let mut reports = three();
+        assert_eq!(reports.decide(ms(25), TERM, &voters), None);
+        let until = reports.waits_until().expect("it waits");
         assert_eq!(until, ms(20) + STRAGGLER_TIMEOUT, "since the majority was there");
-        let decision = witnesses
-            .decide(until, LEADER_TERM, &voters)
-            .expect("one is dead, too");
+        let decision = reports.decide(until, TERM, &voters).expect("one is dead, too");
         assert_eq!((decision.best, decision.rank), (NodeId(3), 2));
-        assert_eq!(witnesses.waits_until(), None);
+        assert_eq!(reports.waits_until(), None);
     }
 
     #[test]
     fn a_leader_term_is_decided_once_until_its_reports_expire() {
         let voters = [set(&[1, 2, 9])];
-        let mut witnesses = Witnesses::new(ME);
+        let mut reports = FailureReports::new(ME);
         let mut both = |now: u64| {
             let now = Duration::from_millis(now);
             for from in [1, 2] {
-                witnesses.report(
+                reports.report(
                     now,
                     Report {
                         from: NodeId(from),
-                        leader_term: LEADER_TERM,
+                        leader_term: TERM,
                         last: at(5),
                         valid_for: VALID_FOR,
                     },
                 );
             }
-            witnesses.decide(now, LEADER_TERM, &voters).is_some()
+            reports.decide(now, TERM, &voters).is_some()
         };
         assert!(both(0));
         assert!(!both(50));
@@ -375,22 +347,22 @@ mod tests {
     #[test]
     fn withdrawn_evidence_no_longer_counts() {
         let voters = [set(&[1, 2, 9])];
-        let mut witnesses = Witnesses::new(ME);
+        let mut reports = FailureReports::new(ME);
         let now = Duration::ZERO;
         for from in [1, 2] {
-            witnesses.report(
+            reports.report(
                 now,
                 Report {
                     from: NodeId(from),
-                    leader_term: LEADER_TERM,
+                    leader_term: TERM,
                     last: at(5),
                     valid_for: VALID_FOR,
                 },
             );
         }
-        assert!(witnesses.have_reported(now, LEADER_TERM));
-        witnesses.withdraw_ours();
-        assert!(!witnesses.have_reported(now, LEADER_TERM));
-        assert_eq!(witnesses.decide(now, LEADER_TERM, &voters), None);
+        assert!(reports.have_reported(now, TERM));
+        reports.withdraw_ours();
+        assert!(!reports.have_reported(now, TERM));
+        assert_eq!(reports.decide(now, TERM, &voters), None);
     }
 }

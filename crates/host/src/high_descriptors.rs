@@ -27,9 +27,8 @@ const LISTENER_DESCRIPTORS: u32 = 16;
 /// The number of descriptors below those that are for connections.
 const CONNECTION_DESCRIPTORS: u32 = 512;
 
-/// A TCP network whose sockets have the highest descriptors.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TcpFirstToEnd;
+pub(crate) struct HighDescriptorTcp;
 
 /// A listener that also moves its accepted connections to high descriptors.
 struct Raised(TcpListener);
@@ -58,7 +57,7 @@ fn connection(stream: TcpStream) -> io::Result<TcpStream> {
     TcpStream::from_std(raised.into())
 }
 
-impl Network for TcpFirstToEnd {
+impl Network for HighDescriptorTcp {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(lookup_host(address).await?.collect()) })
     }

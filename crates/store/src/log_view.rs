@@ -117,7 +117,6 @@ impl LogView {
         self.first
     }
 
-    /// The size of the entries in the tail.
     pub(crate) fn tail_bytes(&self) -> usize {
         self.tail_bytes
     }
@@ -272,7 +271,6 @@ impl LogView {
         Ok(Some(write))
     }
 
-    /// Marks the writes up to this sequence number as durable.
     pub(crate) fn mark_durable(&mut self, sequence: u64) {
         self.durable = self.durable.max(sequence);
         self.evict();

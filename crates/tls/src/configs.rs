@@ -85,7 +85,6 @@ pub(crate) fn roots(ca: &Content) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-/// Builds a verifier for server certificates issued by this CA.
 pub(crate) fn server_verifier(
     ca: &Content,
     roots: Arc<RootCertStore>,
@@ -98,7 +97,6 @@ pub(crate) fn server_verifier(
     }))
 }
 
-/// Builds a verifier for client certificates issued by this CA.
 pub(crate) fn client_verifier(
     ca: &Content,
     roots: Arc<RootCertStore>,
@@ -164,7 +162,6 @@ pub(crate) fn server_config(
     Ok(Arc::new(config))
 }
 
-/// Builds the configuration for dialling connections.
 pub(crate) fn client_config(
     servers: Arc<dyn ServerCertVerifier>,
     identity: Option<&Identity>,
@@ -185,7 +182,6 @@ pub(crate) fn client_config(
     Ok(Arc::new(config))
 }
 
-/// Splits the chain into the leaf certificate and the intermediates.
 pub(crate) fn split_chain<'a>(
     identity: &'a Identity,
 ) -> Option<(&'a CertificateDer<'a>, &'a [CertificateDer<'a>])> {

@@ -28,8 +28,8 @@ use bytes::{BufMut, Bytes};
 
 use super::directory::sync_directory;
 use super::permissions;
-use crate::facts::{Facts, MembershipFact};
 use crate::identity::{IdentityFile, IdentityFileError};
+use crate::metadata::{MembershipRecord, StoreMetadata};
 use crate::snapshot::{SnapshotId, decode_position, encode_position};
 
 const VERSION: u8 = 1;
@@ -58,17 +58,15 @@ impl Drop for DurableSled {
     }
 }
 
-/// The facts read from sled.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct StoredFacts {
+pub(super) struct StoredMetadata {
     pub(super) identity: Option<IdentityFile>,
     pub(super) snapshot: Option<SnapshotId>,
-    pub(super) memberships: Vec<MembershipFact>,
+    pub(super) memberships: Vec<MembershipRecord>,
 }
 
-/// Why the facts could not be read.
 #[derive(Debug)]
-pub(super) enum FactsError {
+pub(super) enum MetadataError {
     /// A value has a newer version.
     Newer(u64),
     /// An operating system error, such as a full disk or missing permissions.
@@ -79,9 +77,9 @@ pub(super) enum FactsError {
 
 impl DurableSled {
     /// Opens or creates the database in `path`. Only one thread accesses it at a time.
-    pub(super) fn open(path: &Path) -> Result<Self, FactsError> {
+    pub(super) fn open(path: &Path) -> Result<Self, MetadataError> {
         if !path.exists() {
-            permissions::create_directory(path).map_err(FactsError::Io)?;
+            permissions::create_directory(path).map_err(MetadataError::Io)?;
         }
         let config = sled::Config::new().path(path).cache_capacity(8 << 20);
         // A damaged sled may panic instead of returning an error.
@@ -89,21 +87,21 @@ impl DurableSled {
         let sled = match opened {
             Ok(Ok(sled)) => sled,
             Ok(Err(sled::Error::Io(error))) if error.kind() != io::ErrorKind::Other => {
-                return Err(FactsError::Io(error));
+                return Err(MetadataError::Io(error));
             }
-            Ok(Err(error)) => return Err(FactsError::Damaged(error.to_string())),
-            Err(_) => return Err(FactsError::Damaged("sled panicked".to_owned())),
+            Ok(Err(error)) => return Err(MetadataError::Damaged(error.to_string())),
+            Err(_) => return Err(MetadataError::Damaged("sled panicked".to_owned())),
         };
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .open(path.join("db"))
-            .map_err(FactsError::Io)?;
+            .map_err(MetadataError::Io)?;
         let sled = Self {
             sled: Some(sled),
             file,
         };
-        sled.sync_new_files(path).map_err(FactsError::Io)?;
+        sled.sync_new_files(path).map_err(MetadataError::Io)?;
         Ok(sled)
     }
 
@@ -132,16 +130,16 @@ impl DurableSled {
         Ok(())
     }
 
-    pub(super) fn load(&self) -> Result<StoredFacts, FactsError> {
+    pub(super) fn load(&self) -> Result<StoredMetadata, MetadataError> {
         catch_unwind(AssertUnwindSafe(|| self.load_values()))
-            .unwrap_or_else(|_| Err(FactsError::Damaged("sled panicked".to_owned())))
+            .unwrap_or_else(|_| Err(MetadataError::Damaged("sled panicked".to_owned())))
     }
 
-    fn load_values(&self) -> Result<StoredFacts, FactsError> {
-        let mut stored = StoredFacts::default();
+    fn load_values(&self) -> Result<StoredMetadata, MetadataError> {
+        let mut stored = StoredMetadata::default();
         let mut members = BTreeMap::<Vec<u8>, Vec<u8>>::new();
         for item in self.sled().iter() {
-            let (key, value) = item.map_err(|error| FactsError::Damaged(error.to_string()))?;
+            let (key, value) = item.map_err(|error| MetadataError::Damaged(error.to_string()))?;
             let body = unseal(&value)?;
             match key.as_ref() {
                 IDENTITY => stored.identity = Some(decode_identity(&body)?),
@@ -158,7 +156,7 @@ impl DurableSled {
             let mut rest = Bytes::from(joined);
             let position = decode_position(&mut rest).flatten().ok_or_else(damaged)?;
             let membership = rest;
-            stored.memberships.push(MembershipFact { position, membership });
+            stored.memberships.push(MembershipRecord { position, membership });
         }
         Ok(stored)
     }
@@ -200,19 +198,17 @@ fn with_periodic_wake<T>(
     })
 }
 
-/// The batch that stores the identity and boot count of `facts`.
-pub(super) fn encode_facts(facts: &Facts) -> sled::Batch {
+pub(super) fn encode_metadata(metadata: &StoreMetadata) -> sled::Batch {
     let mut batch = sled::Batch::default();
     let file = IdentityFile {
-        incarnation: facts.incarnation,
-        identity: facts.identity.clone(),
-        boots: facts.boots,
+        incarnation: metadata.incarnation,
+        identity: metadata.identity.clone(),
+        boots: metadata.boots,
     };
     batch.insert(IDENTITY, seal(file.encode().as_bytes()));
     batch
 }
 
-/// The batch that records the newest snapshot.
 pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
     let mut body = Vec::new();
     encode_position(id.last, &mut body);
@@ -224,30 +220,30 @@ pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
 }
 
 /// The batch that changes the stored memberships from `before` to `after`.
-pub(super) fn encode_memberships(before: &[MembershipFact], after: &[MembershipFact]) -> sled::Batch {
+pub(super) fn encode_memberships(before: &[MembershipRecord], after: &[MembershipRecord]) -> sled::Batch {
     let mut batch = sled::Batch::default();
-    for fact in before.iter().filter(|fact| !after.contains(fact)) {
-        for (key, _) in member_parts(fact) {
+    for record in before.iter().filter(|record| !after.contains(record)) {
+        for (key, _) in member_parts(record) {
             batch.remove(key);
         }
     }
-    for fact in after.iter().filter(|fact| !before.contains(fact)) {
-        for (key, value) in member_parts(fact) {
+    for record in after.iter().filter(|record| !before.contains(record)) {
+        for (key, value) in member_parts(record) {
             batch.insert(key, value);
         }
     }
     batch
 }
 
-fn member_parts(fact: &MembershipFact) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn member_parts(record: &MembershipRecord) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut body = Vec::new();
-    encode_position(Some(fact.position), &mut body);
-    body.put_slice(&fact.membership);
+    encode_position(Some(record.position), &mut body);
+    body.put_slice(&record.membership);
     let parts = body.chunks(PART_BYTES).enumerate();
     parts
         .map(|(number, part)| {
             let mut key = MEMBER.to_vec();
-            key.put_u64(fact.position.index.0);
+            key.put_u64(record.position.index.0);
             key.put_u8(u8::try_from(number).expect("the bound on memberships keeps the parts few"));
             (key, seal(part))
         })
@@ -262,7 +258,7 @@ fn seal(body: &[u8]) -> Vec<u8> {
     value
 }
 
-fn unseal(value: &[u8]) -> Result<Bytes, FactsError> {
+fn unseal(value: &[u8]) -> Result<Bytes, MetadataError> {
     let (body, crc) = value
         .split_at_checked(value.len().wrapping_sub(4))
         .ok_or_else(damaged)?;
@@ -271,15 +267,15 @@ fn unseal(value: &[u8]) -> Result<Bytes, FactsError> {
     }
     match body.split_first() {
         Some((&VERSION, body)) => Ok(Bytes::copy_from_slice(body)),
-        Some((&version, _)) if version > VERSION => Err(FactsError::Newer(version.into())),
+        Some((&version, _)) if version > VERSION => Err(MetadataError::Newer(version.into())),
         _ => Err(damaged()),
     }
 }
 
-fn decode_identity(body: &[u8]) -> Result<IdentityFile, FactsError> {
+fn decode_identity(body: &[u8]) -> Result<IdentityFile, MetadataError> {
     IdentityFile::decode(body).map_err(|error| match error {
-        IdentityFileError::Newer { found } => FactsError::Newer(found),
-        IdentityFileError::Damaged(what) => FactsError::Damaged(format!("in its identity {what}")),
+        IdentityFileError::Newer { found } => MetadataError::Newer(found),
+        IdentityFileError::Damaged(what) => MetadataError::Damaged(format!("in its identity {what}")),
     })
 }
 
@@ -293,8 +289,8 @@ fn decode_id(mut body: Bytes) -> Option<SnapshotId> {
     })
 }
 
-fn damaged() -> FactsError {
-    FactsError::Damaged("a value is damaged".to_owned())
+fn damaged() -> MetadataError {
+    MetadataError::Damaged("a value is damaged".to_owned())
 }
 
 /// Renames a database that does not open. Returns its new path.
@@ -313,32 +309,35 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::view::sample::at;
+    use crate::log_view::sample::at;
 
-    fn fact(index: u64, bytes: usize) -> MembershipFact {
-        MembershipFact {
+    fn record(index: u64, bytes: usize) -> MembershipRecord {
+        MembershipRecord {
             position: at(1, index),
             membership: vec![u8::try_from(index).unwrap(); bytes].into(),
         }
     }
 
     #[test]
-    fn facts_survive_reopening() {
+    fn metadata_survives_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("facts.sled");
         let sled = DurableSled::open(&path).unwrap();
-        assert_eq!(sled.load().unwrap(), StoredFacts::default());
-        let facts = Facts {
+        assert_eq!(sled.load().unwrap(), StoredMetadata::default());
+        let metadata = StoreMetadata {
             boots: 7,
-            ..Facts::default()
+            ..StoreMetadata::default()
         };
         let id = SnapshotId {
             last: Some(at(2, 3)),
             bytes: 99,
             crc: 5,
         };
-        let (before, after) = ([fact(1, 10), fact(2, 7000)], [fact(2, 7000), fact(3, 3 * 3072)]);
-        sled.write(encode_facts(&facts)).unwrap();
+        let (before, after) = (
+            [record(1, 10), record(2, 7000)],
+            [record(2, 7000), record(3, 3 * 3072)],
+        );
+        sled.write(encode_metadata(&metadata)).unwrap();
         sled.write(encode_snapshot(id)).unwrap();
         sled.write(encode_memberships(&[], &before)).unwrap();
         sled.write(encode_memberships(&before, &after)).unwrap();
@@ -375,7 +374,7 @@ mod tests {
             let mut flipped = value.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert!(
-                matches!(unseal(&flipped), Err(FactsError::Damaged(_))),
+                matches!(unseal(&flipped), Err(MetadataError::Damaged(_))),
                 "bit {bit}"
             );
         }
@@ -384,7 +383,7 @@ mod tests {
         }
         let newer = [2, b'x'];
         let newer = [&newer[..], &crc32fast::hash(&newer).to_be_bytes()].concat();
-        assert!(matches!(unseal(&newer), Err(FactsError::Newer(2))));
+        assert!(matches!(unseal(&newer), Err(MetadataError::Newer(2))));
     }
 
     #[test]
@@ -395,7 +394,7 @@ mod tests {
         fs::write(path.join("conf"), b"garbage: no settings").unwrap();
         fs::write(path.join("db"), vec![7; 10_000]).unwrap();
         let opened = DurableSled::open(&path).map(drop);
-        assert!(matches!(opened, Err(FactsError::Damaged(_))), "{opened:?}");
+        assert!(matches!(opened, Err(MetadataError::Damaged(_))), "{opened:?}");
         let aside = set_aside(&path).unwrap();
         assert_eq!(fs::read(aside.join("conf")).unwrap(), b"garbage: no settings");
         assert!(DurableSled::open(&path).is_ok());

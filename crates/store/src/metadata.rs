@@ -9,7 +9,7 @@ use crate::limits::{MEMBERSHIP_BYTES_MAX, MEMBERSHIPS_KEPT};
 
 /// A membership and its position in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MembershipFact {
+pub struct MembershipRecord {
     /// The position of the membership entry.
     pub position: Position,
     /// Opaque to the store.
@@ -18,7 +18,7 @@ pub struct MembershipFact {
 
 /// The metadata of a data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct StoreMetadata {
     /// The directory's unique id, chosen at random when it was first opened. A wiped directory gets a new
     /// one.
     pub incarnation: Incarnation,
@@ -26,12 +26,12 @@ pub struct Facts {
     pub identity: Option<Identity>,
     /// How many times the directory has been opened, including this time.
     pub boots: u64,
-    /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. The list is lost when the facts are rebuilt,
-    /// so safety must not depend on it.
-    pub memberships: Vec<MembershipFact>,
+    /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. The list is lost when the metadata is
+    /// rebuilt, so safety must not depend on it.
+    pub memberships: Vec<MembershipRecord>,
 }
 
-impl Facts {
+impl StoreMetadata {
     /// Sets the identity, unless the directory has a different one. Returns whether it changed.
     pub(crate) fn set_identity(&mut self, identity: Identity) -> Result<bool, StoreError> {
         if identity.incarnation != self.incarnation {
@@ -60,8 +60,8 @@ impl Facts {
             return Err(StoreError::MembershipTooLarge { bytes });
         }
         self.memberships
-            .retain(|fact| fact.position.index < position.index);
-        self.memberships.push(MembershipFact { position, membership });
+            .retain(|record| record.position.index < position.index);
+        self.memberships.push(MembershipRecord { position, membership });
         let surplus = self.memberships.len().saturating_sub(MEMBERSHIPS_KEPT);
         self.memberships.drain(..surplus);
         Ok(())
@@ -75,7 +75,7 @@ mod tests {
     use quorate_types::{ClusterId, MemberName, NodeId};
 
     use super::*;
-    use crate::view::sample::at;
+    use crate::log_view::sample::at;
 
     #[test]
     fn identity_is_set_only_once() {
@@ -85,34 +85,34 @@ mod tests {
             incarnation: Incarnation(2),
             name: MemberName::new("a").unwrap(),
         };
-        let mut facts = Facts {
+        let mut metadata = StoreMetadata {
             incarnation: Incarnation(2),
-            ..Facts::default()
+            ..StoreMetadata::default()
         };
         let other_directory = Identity {
             incarnation: Incarnation(3),
             ..identity(1)
         };
         assert!(matches!(
-            facts.set_identity(other_directory),
+            metadata.set_identity(other_directory),
             Err(StoreError::OtherDirectory { .. })
         ));
-        assert!(facts.set_identity(identity(1)).unwrap());
-        assert!(!facts.set_identity(identity(1)).unwrap());
-        assert!(facts.set_identity(identity(2)).is_err());
-        assert_eq!(facts.identity, Some(identity(1)));
+        assert!(metadata.set_identity(identity(1)).unwrap());
+        assert!(!metadata.set_identity(identity(1)).unwrap());
+        assert!(metadata.set_identity(identity(2)).is_err());
+        assert_eq!(metadata.identity, Some(identity(1)));
     }
 
     #[test]
     fn membership_history_follows_truncation_and_is_bounded() {
-        let mut facts = Facts::default();
+        let mut metadata = StoreMetadata::default();
         for index in 0..40 {
-            facts.add_membership(at(1, index), Bytes::new()).unwrap();
+            metadata.add_membership(at(1, index), Bytes::new()).unwrap();
         }
-        facts.add_membership(at(2, 38), Bytes::new()).unwrap();
-        let indexes: Vec<u64> = facts.memberships.iter().map(|f| f.position.index.0).collect();
+        metadata.add_membership(at(2, 38), Bytes::new()).unwrap();
+        let indexes: Vec<u64> = metadata.memberships.iter().map(|f| f.position.index.0).collect();
         assert_eq!(indexes, (8..=38).collect::<Vec<_>>());
         let large = Bytes::from(vec![0; MEMBERSHIP_BYTES_MAX + 1]);
-        assert!(facts.add_membership(at(2, 50), large).is_err());
+        assert!(metadata.add_membership(at(2, 50), large).is_err());
     }
 }

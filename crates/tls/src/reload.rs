@@ -1,8 +1,8 @@
 //! Reloads the TLS configuration when its files change.
 //!
-//! New connections use a change within [`RELOAD_INTERVAL`]. Invalid files change nothing, and are logged once.
-//! Changes are detected by content, not by modification time, so symbolic links into a directory that is
-//! swapped (a mounted secret) work like other files. The owner must run [`Reloader::reload_forever`].
+//! New connections use a change within [`RELOAD_INTERVAL`]. Invalid files change nothing, and are logged
+//! once. Changes are detected by content, not by modification time, so symbolic links into a directory that
+//! is swapped (a mounted secret) work like other files. The owner must run [`Reloader::reload_forever`].
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,12 +22,10 @@ pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 const WARN_DAYS: i64 = 30;
 const DAY_S: i64 = 86_400;
 
-/// Builds a configuration from the contents of the files.
 type Build<M> = Box<dyn Fn(&[Content], UnixTime) -> Result<M, TlsError> + Send + Sync>;
 
 /// A TLS configuration built from files.
 pub(crate) trait Reloadable: Send + Sync + 'static {
-    /// The certificate that this side presents, if any.
     fn certificate(&self) -> Option<&CertificateInfo>;
 }
 
@@ -181,7 +179,7 @@ mod tests {
     use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 
     use super::*;
-    use crate::material;
+    use crate::configs;
 
     struct TestConfig(CertificateInfo);
 
@@ -206,7 +204,7 @@ mod tests {
         ];
         let build: Build<TestConfig> = Box::new(|contents, now| {
             Ok(TestConfig(
-                material::load_identity(&contents[0], &contents[1], now)?.info,
+                configs::load_identity(&contents[0], &contents[1], now)?.info,
             ))
         });
         Reloader::load(files, build, at(now_s())).expect("good files")
@@ -221,7 +219,7 @@ mod tests {
 
     #[test]
     fn valid_changes_are_loaded_and_invalid_ones_reported_once() {
-        let authority = Authority::new("house");
+        let authority = Authority::new("cluster");
         let directory = tempfile::tempdir().expect("a directory");
         let paths = authority.write(directory.path(), &named("first"));
         let reloader = reloader_of(&paths);
@@ -261,7 +259,7 @@ mod tests {
 
     #[test]
     fn expiry_is_reported_once_a_day() {
-        let authority = Authority::new("house");
+        let authority = Authority::new("cluster");
         let directory = tempfile::tempdir().expect("a directory");
         let reloader = reloader_of(&authority.write(directory.path(), &named("a")));
         let end = unix_s(reloader.current().0.not_after);
@@ -288,7 +286,7 @@ mod tests {
 
     #[test]
     fn an_expired_new_certificate_changes_nothing() {
-        let authority = Authority::new("house");
+        let authority = Authority::new("cluster");
         let directory = tempfile::tempdir().expect("a directory");
         let reloader = reloader_of(&authority.write(directory.path(), &named("good")));
         let _ = authority.write(

@@ -9,24 +9,26 @@ use quorate_host::entropy;
 use quorate_types::{Incarnation, Position};
 
 use super::directory::{Directory, Lock, replace_file};
-use super::facts::{DurableSled, FactsError, StoredFacts, encode_facts, encode_snapshot, set_aside};
 use super::files::{FilesState, Shared};
 use super::inspect::{Inspected, inspect};
 use super::log::DiskLog;
+use super::metadata_db::{
+    DurableSled, MetadataError, StoredMetadata, encode_metadata, encode_snapshot, set_aside,
+};
 use super::misplaced;
 use super::options::DiskOptions;
 use super::permissions::is_open_to_all;
 use super::replacement::prepare_directory;
-use super::snapshot_dir::{SnapshotFiles, Survey, position_of, survey};
+use super::snapshot_dir::{SnapshotFiles, SnapshotScan, position_of, scan};
 use crate::error::{OpenError, SnapshotError};
-use crate::facts::{Facts, MembershipFact};
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile};
+use crate::log_view::LogView;
+use crate::metadata::{MembershipRecord, StoreMetadata};
 use crate::snapshot::SnapshotId;
 use crate::store::LogState;
-use crate::view::LogView;
 
 /// An open data directory whose contents are durable.
-pub(super) struct Booted {
+pub(super) struct OpenedDirectory {
     pub(super) lock: Lock,
     pub(super) view: LogView,
     pub(super) log: DiskLog,
@@ -35,35 +37,35 @@ pub(super) struct Booted {
     pub(super) probe_times: Vec<Duration>,
 }
 
-/// The result of opening sled.
-enum OpenedFacts {
-    Opened(DurableSled, Box<StoredFacts>),
+enum OpenedMetadata {
+    Opened(DurableSled, Box<StoredMetadata>),
     Damaged(String),
 }
 
 /// The checked contents of a directory, before anything is modified.
-pub(super) struct Examined {
+pub(super) struct CheckedDirectory {
     /// The identity and boot count. `None` in a new directory.
     pub(super) known: Option<IdentityFile>,
     pub(super) log: Inspected,
-    pub(super) snapshots: Survey,
-    pub(super) memberships: Vec<MembershipFact>,
-    /// The open sled database, or the reason that it cannot be opened.
+    pub(super) snapshots: SnapshotScan,
+    pub(super) memberships: Vec<MembershipRecord>,
     sled: Result<DurableSled, String>,
 }
 
-/// Reads and checks the identity, the log, the snapshots and the facts.
-pub(super) fn examine(directory: &Directory, options: DiskOptions) -> Result<Examined, OpenError> {
+pub(super) fn check_directory(
+    directory: &Directory,
+    options: DiskOptions,
+) -> Result<CheckedDirectory, OpenError> {
     let file = directory.read_identity()?;
-    let (sled, mut stored) = match open_facts(directory)? {
-        OpenedFacts::Opened(sled, stored) => (Ok(sled), *stored),
-        OpenedFacts::Damaged(why) => (Err(why), StoredFacts::default()),
+    let (sled, mut stored) = match open_metadata(directory)? {
+        OpenedMetadata::Opened(sled, stored) => (Ok(sled), *stored),
+        OpenedMetadata::Damaged(why) => (Err(why), StoredMetadata::default()),
     };
     let known = reconcile(directory, file.as_ref(), stored.identity.take())?;
     let was_opened = known.as_ref().is_some_and(|known| known.boots > 0);
     let tail_bytes = options.tail_bytes.max(options.chunk_bytes);
     let log = inspect(&directory.log, was_opened, tail_bytes)?;
-    let snapshots = survey(&directory.snapshots)
+    let snapshots = scan(&directory.snapshots)
         .map_err(|error| OpenError::io("reading the snapshots in", &directory.snapshots, error))?;
     if known.is_none() && (log.view.state() != LogState::default() || !snapshots.is_empty()) {
         return Err(OpenError::IdentityMissing {
@@ -71,7 +73,7 @@ pub(super) fn examine(directory: &Directory, options: DiskOptions) -> Result<Exa
         });
     }
     check_snapshots(directory, log.view.state(), &snapshots, stored.snapshot)?;
-    Ok(Examined {
+    Ok(CheckedDirectory {
         known,
         log,
         snapshots,
@@ -81,10 +83,10 @@ pub(super) fn examine(directory: &Directory, options: DiskOptions) -> Result<Exa
 }
 
 /// Opens the directory and increments its boot count.
-pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenError> {
+pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<OpenedDirectory, OpenError> {
     misplaced::reject(root)?;
     let (directory, lock) = prepare_directory(root)?;
-    let Examined {
+    let CheckedDirectory {
         known,
         log: Inspected {
             view,
@@ -94,7 +96,7 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
         snapshots,
         memberships,
         sled,
-    } = examine(&directory, options)?;
+    } = check_directory(&directory, options)?;
 
     if is_open_to_all(root) && is_open_to_all(&directory.log) {
         tracing::warn!(path = %root.display(), "other users can read the data directory; restrict it with chmod 700");
@@ -117,10 +119,10 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
         tracing::warn!(path = %path.display(), %error, "setting a damaged snapshot aside; the log still has the entries needed to rebuild the state");
     }
     let io_error = |error| OpenError::io("cleaning up", &directory.snapshots, error);
-    let files = SnapshotFiles::from_survey(directory.snapshots.clone(), &snapshots).map_err(io_error)?;
+    let files = SnapshotFiles::from_scan(directory.snapshots.clone(), &snapshots).map_err(io_error)?;
     let sled = match sled {
         Ok(sled) => sled,
-        Err(why) => rebuild_facts(&directory, &why)?,
+        Err(why) => rebuild_metadata(&directory, &why)?,
     };
 
     // Persist a new directory's incarnation before any peer sees it, so that it is the same after a crash.
@@ -133,32 +135,32 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
         identity,
         boots,
     } = known.unwrap_or_else(fresh);
-    let facts = Facts {
+    let metadata = StoreMetadata {
         incarnation,
         identity,
         boots: boots + 1,
         memberships,
     };
     let newest = snapshots.newest.map(|(snapshot, _)| snapshot);
-    save_facts(&directory, &sled, &facts)?;
+    save_metadata(&directory, &sled, &metadata)?;
     if let Some(newest) = &newest {
         let saved = sled.write(encode_snapshot(newest.id));
-        saved.map_err(|error| OpenError::io("writing facts to", &directory.facts, error))?;
+        saved.map_err(|error| OpenError::io("writing facts to", &directory.metadata, error))?;
     }
     let shared = Arc::new(Shared::default());
-    shared.set_facts(facts.clone());
+    shared.set_metadata(metadata.clone());
     shared.set_newest(newest);
     let files_state = FilesState {
         sled,
         snapshots: files,
-        facts,
+        metadata,
         identity_path: directory.identity,
         shared,
     };
     let probe_times = lock
         .probe_disk()
         .map_err(|error| OpenError::io("writing to", root, error))?;
-    Ok(Booted {
+    Ok(OpenedDirectory {
         lock,
         view,
         log,
@@ -167,20 +169,20 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
     })
 }
 
-fn open_facts(directory: &Directory) -> Result<OpenedFacts, OpenError> {
-    let opened = DurableSled::open(&directory.facts).and_then(|sled| {
+fn open_metadata(directory: &Directory) -> Result<OpenedMetadata, OpenError> {
+    let opened = DurableSled::open(&directory.metadata).and_then(|sled| {
         let stored = sled.load()?;
-        Ok(OpenedFacts::Opened(sled, Box::new(stored)))
+        Ok(OpenedMetadata::Opened(sled, Box::new(stored)))
     });
     match opened {
         Ok(found) => Ok(found),
-        Err(FactsError::Newer(found)) => Err(OpenError::NewerFormat {
-            path: directory.facts.clone(),
+        Err(MetadataError::Newer(found)) => Err(OpenError::NewerFormat {
+            path: directory.metadata.clone(),
             found,
             supported: DIRECTORY_FORMAT,
         }),
-        Err(FactsError::Io(error)) => Err(OpenError::io("opening", &directory.facts, error)),
-        Err(FactsError::Damaged(why)) => Ok(OpenedFacts::Damaged(why)),
+        Err(MetadataError::Io(error)) => Err(OpenError::io("opening", &directory.metadata, error)),
+        Err(MetadataError::Damaged(why)) => Ok(OpenedMetadata::Damaged(why)),
     }
 }
 
@@ -199,20 +201,20 @@ fn reconcile(
         return Ok(stored);
     };
     if stored.is_none() && file.boots > 0 {
-        let path = directory.facts.display();
+        let path = directory.metadata.display();
         tracing::warn!(%path, "facts.sled is empty; rebuilding it without the membership history");
     }
     let stored = stored.unwrap_or_default();
     let identity = match (&file.identity, stored.identity) {
-        (Some(file), Some(facts)) if *file != facts => {
+        (Some(file), Some(metadata)) if *file != metadata => {
             return Err(OpenError::IdentitiesDisagree {
                 path: directory.root.clone(),
                 file: Box::new(file.clone()),
-                facts: Box::new(facts),
+                facts: Box::new(metadata),
             });
         }
         (Some(file), _) => Some(file.clone()),
-        (None, facts) => facts,
+        (None, metadata) => metadata,
     };
     let boots = file.boots.max(stored.boots);
     Ok(Some(IdentityFile {
@@ -227,10 +229,10 @@ fn reconcile(
 fn check_snapshots(
     directory: &Directory,
     log: LogState,
-    survey: &Survey,
+    scan: &SnapshotScan,
     manifest: Option<SnapshotId>,
 ) -> Result<(), OpenError> {
-    let newest = survey.newest.as_ref().and_then(|(newest, _)| newest.id.last);
+    let newest = scan.newest.as_ref().and_then(|(newest, _)| newest.id.last);
     let check_loss = |path: &Path, what: String, covered: Option<Position>| {
         // Compare by index: an uncommitted tail can have a later term and still be shorter.
         let end = log.last.map(|last| last.index);
@@ -244,7 +246,7 @@ fn check_snapshots(
             }
         }
     };
-    for (path, error) in &survey.damaged {
+    for (path, error) in &scan.damaged {
         if let SnapshotError::NewerFormat { found, supported } = error {
             return Err(OpenError::NewerFormat {
                 path: path.clone(),
@@ -261,32 +263,35 @@ fn check_snapshots(
     check_loss(&directory.snapshots, what, covered)
 }
 
-fn rebuild_facts(directory: &Directory, why: &str) -> Result<DurableSled, OpenError> {
-    let io_error = |error| OpenError::io("rebuilding", &directory.facts, error);
-    let aside = set_aside(&directory.facts).map_err(io_error)?;
+fn rebuild_metadata(directory: &Directory, why: &str) -> Result<DurableSled, OpenError> {
+    let io_error = |error| OpenError::io("rebuilding", &directory.metadata, error);
+    let aside = set_aside(&directory.metadata).map_err(io_error)?;
     tracing::warn!(
         path = %aside.display(),
         why,
         "cannot open facts.sled; setting it aside and rebuilding it without the membership history"
     );
-    DurableSled::open(&directory.facts).map_err(|error| match error {
-        FactsError::Io(error) => io_error(error),
+    DurableSled::open(&directory.metadata).map_err(|error| match error {
+        MetadataError::Io(error) => io_error(error),
         other => io_error(io::Error::other(format!("{other:?}"))),
     })
 }
 
-fn save_facts(directory: &Directory, sled: &DurableSled, facts: &Facts) -> Result<(), OpenError> {
-    write_identity(&directory.identity, sled, facts)
+fn save_metadata(
+    directory: &Directory,
+    sled: &DurableSled,
+    metadata: &StoreMetadata,
+) -> Result<(), OpenError> {
+    write_identity(&directory.identity, sled, metadata)
         .map_err(|error| OpenError::io("writing", &directory.identity, error))
 }
 
-/// Writes both copies of the identity and boot count.
-pub(super) fn write_identity(path: &Path, sled: &DurableSled, facts: &Facts) -> io::Result<()> {
+pub(super) fn write_identity(path: &Path, sled: &DurableSled, metadata: &StoreMetadata) -> io::Result<()> {
     let file = IdentityFile {
-        incarnation: facts.incarnation,
-        identity: facts.identity.clone(),
-        boots: facts.boots,
+        incarnation: metadata.incarnation,
+        identity: metadata.identity.clone(),
+        boots: metadata.boots,
     };
     replace_file(path, file.encode().as_bytes())?;
-    sled.write(encode_facts(facts))
+    sled.write(encode_metadata(metadata))
 }

@@ -15,7 +15,6 @@ use crate::certificate::{CertificateInfo, unix_s};
 const EXTENDED_KEY_USAGE: &[u8] = &[6, 3, 0x55, 29, 37];
 pub(crate) const SERVER_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
 pub(crate) const CLIENT_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
-/// The tag of a certificate's extensions.
 const EXTENSIONS_TAG: u8 = 0xa3;
 
 pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
