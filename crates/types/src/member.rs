@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use crate::id::{Incarnation, NodeId};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
-use crate::{Incarnation, NodeId};
 
 /// A member's identity and addresses. Host names are resolved at each dial.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
