@@ -51,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     )?;
     tonic_prost_build::configure()
         .btree_map(".")
-        .codec_path("crate::LeanCodec")
+        .codec_path("crate::SmallBufferCodec")
         // Keys and values pass from requests to the state, and from there to responses, without being copied.
         .bytes(".etcdserverpb")
         .bytes(".mvccpb")

@@ -15,7 +15,7 @@ use tonic::codegen::tokio_stream::Stream;
 pub struct ChunkedBody<S>(Option<S>);
 
 impl<S> ChunkedBody<S> {
-    /// The body with these chunks.
+    /// Creates a body that sends `chunks`.
     pub fn new(chunks: S) -> Self {
         Self(Some(chunks))
     }

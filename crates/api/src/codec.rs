@@ -17,9 +17,9 @@ const BATCH_BYTES: usize = 32 * 1024;
 
 /// The codec of all calls of this crate.
 #[derive(Debug, Clone)]
-pub struct LeanCodec<T, U>(PhantomData<(T, U)>);
+pub struct SmallBufferCodec<T, U>(PhantomData<(T, U)>);
 
-impl<T, U> Default for LeanCodec<T, U> {
+impl<T, U> Default for SmallBufferCodec<T, U> {
     fn default() -> Self {
         Self(PhantomData)
     }
@@ -29,7 +29,7 @@ fn small_buffers() -> BufferSettings {
     BufferSettings::new(INITIAL_BUFFER_BYTES, BATCH_BYTES)
 }
 
-impl<T, U> Codec for LeanCodec<T, U>
+impl<T, U> Codec for SmallBufferCodec<T, U>
 where
     T: Message + Send + 'static,
     U: Message + Default + Send + 'static,

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_and_broken_details() {
+    fn absent_details_are_none_and_corrupt_details_are_an_error() {
         let plain = Status::not_found("plain");
         assert_eq!(decode_detail(&plain).expect("no details is fine"), None);
         let again = decode_status(&encode_status(&plain)).expect("readable");

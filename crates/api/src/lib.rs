@@ -9,7 +9,7 @@ mod detail;
 mod timeout;
 
 pub use body::ChunkedBody;
-pub use codec::{BytesCodec, LeanCodec, undecodable};
+pub use codec::{BytesCodec, SmallBufferCodec, undecodable};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, overloaded, status_with_detail};
 pub use timeout::timeout_of;
 

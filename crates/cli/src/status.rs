@@ -41,7 +41,7 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     let cluster = collected?;
     let output = status.connection.output();
     output.result(&json::View::of(&cluster), || table::show(&cluster, unix_ms()))?;
-    match cluster.in_power() {
+    match cluster.leader_with_majority() {
         Some(_) => Ok(()),
         None => Err(Failure::Unavailable(cluster.why_leaderless())),
     }

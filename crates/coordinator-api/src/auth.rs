@@ -1,4 +1,5 @@
-//! The interface through which the coordinator API authorizes requests. The etcd API owns the users and tokens.
+//! The interface through which the coordinator API authorizes requests. The etcd API owns the users and
+//! tokens.
 
 use quorate_host::BoxFuture;
 use quorate_replica::Unavailable;

@@ -1,4 +1,4 @@
-//! Serves a request on the leader, or redirects the client to the leader.
+//! [`ServiceContext`], which serves a request on the leader, or redirects the client to the leader.
 //!
 //! If another replica leads, a call fails at once, unexecuted, with the leader's id, client address and term.
 //! If there is no leader, the replica holds the call until one is elected or the deadline passes, so an
@@ -86,8 +86,8 @@ use crate::{deadline, status};
 /// leader.
 const LEADER_CONTACT_MS: &str = "quorate-leader-contact-ms";
 
-/// What the services need to serve a request: the replica, its view of the leader, and the authorizer. Cheap
-/// to clone.
+/// What the services need to serve a request: the replica, its view of the leader, the authorizer and the
+/// stop signal. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ServiceContext {
     replica: Replica,
@@ -185,9 +185,9 @@ impl ServiceContext {
                 .propose(&proposal.command, proposal.request, deadline)
                 .await;
             proposed
-                .map_err(|unavailable| status::unavailable(&unavailable))?
+                .map_err(status::unavailable)?
                 .outcome
-                .map_err(|refusal| status::refused(&refusal))
+                .map_err(status::rejected)
         })
     }
 
@@ -196,7 +196,7 @@ impl ServiceContext {
         Box::pin(async move {
             self.check_leader()?;
             let image = self.replica.read(deadline).await;
-            image.map_err(|unavailable| status::unavailable(&unavailable))
+            image.map_err(status::unavailable)
         })
     }
 
@@ -209,7 +209,7 @@ impl ServiceContext {
         query
             .response(&image)
             .map(Response::new)
-            .map_err(|refusal| status::refused(&refusal))
+            .map_err(status::rejected)
     }
 
     /// Serves a read from local state. A header reports the time since the last contact with the leader.
@@ -217,10 +217,8 @@ impl ServiceContext {
         let query = request.into_inner();
         query.check().map_err(status::malformed)?;
         let stale = self.replica.read_stale();
-        let stale = stale.map_err(|unavailable| status::unavailable(&unavailable))?;
-        let message = query
-            .response(&stale.image)
-            .map_err(|refusal| status::refused(&refusal))?;
+        let stale = stale.map_err(status::unavailable)?;
+        let message = query.response(&stale.image).map_err(status::rejected)?;
         let mut response = Response::new(message);
         if let Some(contact) = stale.leader_contact {
             let contact_ms = u64::try_from(contact.as_millis()).unwrap_or(u64::MAX);

@@ -17,16 +17,8 @@ use crate::auth::AuthError;
 use crate::convert::Malformed;
 use crate::convert::selector::WorkerLookupError;
 
-/// The request is invalid.
 pub(crate) fn malformed(malformed: Malformed) -> Status {
-    let message = malformed.to_string();
-    status_with_detail(
-        Code::InvalidArgument,
-        message,
-        Kind::Malformed(v1::Malformed {
-            field: malformed.field,
-        }),
-    )
+    invalid_argument(malformed.to_string(), &malformed.field)
 }
 
 /// The client reused a sequence number for a different kind of write.
@@ -38,13 +30,13 @@ pub(crate) fn sequence_reused() -> Status {
 }
 
 /// The state machine rejected the request.
-pub(crate) fn refused(refusal: &Refusal) -> Status {
-    let reason = reason(refusal);
-    let refused = v1::Refused {
+pub(crate) fn rejected(rejection: Refusal) -> Status {
+    let reason = reason(&rejection);
+    let detail = v1::Refused {
         reason: reason.into(),
-        milvus_code: refusal.milvus_code(),
+        milvus_code: rejection.milvus_code(),
     };
-    status_with_detail(code(reason), refusal.to_string(), Kind::Refused(refused))
+    status_with_detail(code(reason), rejection.to_string(), Kind::Refused(detail))
 }
 
 /// The caller is not authorized. Only the code gives the cause, because a new `Reason` would break clients
@@ -57,55 +49,34 @@ pub(crate) fn unauthorized(error: AuthError) -> Status {
         ),
         AuthError::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
         AuthError::NotRoot => (Code::PermissionDenied, "this request needs the root role"),
-        AuthError::Unavailable(why) => return unavailable(&why),
+        AuthError::Unavailable(why) => return unavailable(why),
     };
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
 /// A worker selector matches no worker, or more than one.
-pub(crate) fn worker_lookup(error: &WorkerLookupError) -> Status {
-    let refused = v1::Refused {
-        reason: v1::Reason::WorkerNotFound.into(),
-        milvus_code: 0,
-    };
-    status_with_detail(Code::NotFound, error.to_string(), Kind::Refused(refused))
+pub(crate) fn worker_lookup(error: WorkerLookupError) -> Status {
+    with_reason(v1::Reason::WorkerNotFound, error.to_string())
 }
 
 /// The leader cannot allocate timestamps.
-pub(crate) fn no_timestamps(why: &NoTimestamps) -> Status {
-    let message = match why {
-        NoTimestamps::Refused(refusal) => return refused(refusal),
-        NoTimestamps::Clock(apart) => apart.to_string(),
-    };
-    let refused = v1::Refused {
-        reason: v1::Reason::ClockApart.into(),
-        milvus_code: 0,
-    };
-    status_with_detail(Code::FailedPrecondition, message, Kind::Refused(refused))
+pub(crate) fn no_timestamps(error: NoTimestamps) -> Status {
+    match error {
+        NoTimestamps::Refused(rejection) => rejected(rejection),
+        NoTimestamps::Clock(apart) => with_reason(v1::Reason::ClockApart, apart.to_string()),
+    }
 }
 
 /// The replica could not serve the request.
-pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
-    let message = unavailable.to_string();
-    match unavailable {
+pub(crate) fn unavailable(error: Unavailable) -> Status {
+    let message = error.to_string();
+    match error {
         Unavailable::NotLeader { term, leader } => {
-            let hint = leader.as_ref().map(|leader| hint(*term, leader));
-            not_leader(message, hint)
+            not_leader(message, leader.map(|leader| hint(term, &leader)))
         }
-        Unavailable::OutcomeUnknown => status_with_detail(
-            Code::Unavailable,
-            message,
-            Kind::OutcomeUnknown(v1::OutcomeUnknown {}),
-        ),
+        Unavailable::OutcomeUnknown => outcome_unknown(message),
         Unavailable::Overloaded { .. } => overloaded(message),
-        Unavailable::TooLarge { .. } => {
-            let field = "request".to_owned();
-            status_with_detail(
-                Code::InvalidArgument,
-                message,
-                Kind::Malformed(v1::Malformed { field }),
-            )
-        }
+        Unavailable::TooLarge { .. } => invalid_argument(message, "request"),
         // The request was not executed, and another replica may know the leader.
         Unavailable::TimedOut | Unavailable::Stopped => not_leader(message, None),
     }
@@ -134,7 +105,7 @@ pub(crate) fn leader_elsewhere(leadership: &Leadership) -> Option<v1::LeaderHint
 
 /// Ends a stream that must continue at another replica, with a redirect if another leader is known.
 pub(crate) fn stopping(leadership: &Leadership) -> Status {
-    redirect(leadership).unwrap_or_else(|| unavailable(&Unavailable::Stopped))
+    redirect(leadership).unwrap_or_else(|| unavailable(Unavailable::Stopped))
 }
 
 /// A leadership transfer failed.
@@ -142,26 +113,9 @@ pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status 
     let message = error.to_string();
     match error {
         TransferError::NotLeader => redirect(leadership).unwrap_or_else(|| not_leader(message, None)),
-        TransferError::NotVoter(_) => {
-            let field = "to".to_owned();
-            status_with_detail(
-                Code::InvalidArgument,
-                message,
-                Kind::Malformed(v1::Malformed { field }),
-            )
-        }
-        TransferError::NoOtherVoter => {
-            let refused = v1::Refused {
-                reason: v1::Reason::NoSuccessor.into(),
-                milvus_code: 0,
-            };
-            status_with_detail(Code::FailedPrecondition, message, Kind::Refused(refused))
-        }
-        TransferError::TimedOut => status_with_detail(
-            Code::Unavailable,
-            message,
-            Kind::OutcomeUnknown(v1::OutcomeUnknown {}),
-        ),
+        TransferError::NotVoter(_) => invalid_argument(message, "to"),
+        TransferError::NoOtherVoter => with_reason(v1::Reason::NoSuccessor, message),
+        TransferError::TimedOut => outcome_unknown(message),
         TransferError::Busy => overloaded(message),
         TransferError::Stopped => not_leader(message, None),
     }
@@ -177,7 +131,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
         }
         MemberError::Stopped => return not_leader(message, None),
         MemberError::Busy => return overloaded(message),
-        MemberError::OutcomeUnknown => return member_outcome_unknown(),
+        MemberError::OutcomeUnknown => return outcome_unknown(message),
         MemberError::Address(_) => return Status::invalid_argument(message),
         MemberError::NotMember(_) => Reason::MemberNotFound,
         MemberError::Behind { .. } => Reason::MemberBehind,
@@ -188,20 +142,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
         }
         MemberError::TooMany { .. } => Reason::MemberLimit,
     };
-    let refused = v1::Refused {
-        reason: reason.into(),
-        milvus_code: 0,
-    };
-    status_with_detail(code(reason), message, Kind::Refused(refused))
-}
-
-/// The outcome of a membership change is unknown; it may still take effect.
-pub(crate) fn member_outcome_unknown() -> Status {
-    status_with_detail(
-        Code::Unavailable,
-        MemberError::OutcomeUnknown.to_string(),
-        Kind::OutcomeUnknown(v1::OutcomeUnknown {}),
-    )
+    with_reason(reason, message)
 }
 
 /// Maps an error from reading a request to a malformed-request status. Returns `None` if the stream broke
@@ -236,6 +177,32 @@ fn hint(term: Term, leader: &quorate_replica::Leader) -> v1::LeaderHint {
     }
 }
 
+fn invalid_argument(message: String, field: &str) -> Status {
+    let field = field.to_owned();
+    status_with_detail(
+        Code::InvalidArgument,
+        message,
+        Kind::Malformed(v1::Malformed { field }),
+    )
+}
+
+/// A rejection that does not come from the state machine, and so has no Milvus error code.
+fn with_reason(reason: v1::Reason, message: String) -> Status {
+    let detail = v1::Refused {
+        reason: reason.into(),
+        milvus_code: 0,
+    };
+    status_with_detail(code(reason), message, Kind::Refused(detail))
+}
+
+fn outcome_unknown(message: String) -> Status {
+    status_with_detail(
+        Code::Unavailable,
+        message,
+        Kind::OutcomeUnknown(v1::OutcomeUnknown {}),
+    )
+}
+
 fn not_leader(message: String, leader: Option<v1::LeaderHint>) -> Status {
     let code = if leader.is_some() {
         Code::FailedPrecondition
@@ -245,9 +212,9 @@ fn not_leader(message: String, leader: Option<v1::LeaderHint>) -> Status {
     status_with_detail(code, message, Kind::NotLeader(v1::NotLeader { leader }))
 }
 
-fn reason(refusal: &Refusal) -> v1::Reason {
+fn reason(rejection: &Refusal) -> v1::Reason {
     use v1::Reason;
-    match refusal {
+    match rejection {
         Refusal::InvalidName { .. } => Reason::InvalidName,
         Refusal::InvalidSchema { .. } => Reason::InvalidSchema,
         Refusal::InvalidParameter { .. } => Reason::InvalidParameter,

@@ -31,351 +31,94 @@ fn trailer<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
     status.metadata().get(name)?.to_str().ok()
 }
 
+/// Lists each rejection with its reason, grouped by gRPC code.
+macro_rules! cases {
+    ($($code:path => { $($rejection:expr => $reason:ident,)+ })+) => {
+        [$($(($rejection, v1::Reason::$reason, $code),)+)+]
+    };
+}
+
 #[test]
-fn every_refusal_maps_to_its_reason_grpc_code_and_milvus_code() {
+fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
     let n = || "n".to_owned();
     let (session, epoch) = (LeaseId(1), Epoch(2));
     let segment = SegmentId(3);
-    let cases: Vec<(Refusal, v1::Reason, Code)> = vec![
-        (
-            Refusal::PartitionNotFound {
-                collection: n(),
-                name: n(),
-            },
-            v1::Reason::PartitionNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::CollectionNotLoaded { collection: n() },
-            v1::Reason::CollectionNotLoaded,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::ReplicasTooFew {
-                collection: n(),
-                resource_group: n(),
-                replicas: 1,
-            },
-            v1::Reason::ReplicasTooFew,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::ReplicaNotFound {
-                collection: n(),
-                id: QueryReplicaId(1),
-            },
-            v1::Reason::ReplicaNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::ResourceGroupNotFound { name: n() },
-            v1::Reason::ResourceGroupNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::ResourceGroupExists { name: n() },
-            v1::Reason::ResourceGroupExists,
-            Code::AlreadyExists,
-        ),
-        (
-            Refusal::ResourceGroupNotEmpty { name: n() },
-            v1::Reason::ResourceGroupNotEmpty,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::ResourceGroupIsDefault,
-            v1::Reason::ResourceGroupIsDefault,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::ResourceGroupLimit,
-            v1::Reason::ResourceGroupLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::QueryNodeNotFound { name: n() },
-            v1::Reason::QueryNodeNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::TransferredNodeLimit,
-            v1::Reason::TransferredNodeLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::InvalidName {
-                kind: NameKind::Alias,
-                name: n(),
-                rule: NameRule::Empty,
-            },
-            v1::Reason::InvalidName,
-            Code::InvalidArgument,
-        ),
-        (
-            Refusal::InvalidSchema {
-                field: n(),
-                rule: SchemaRule::NoVector,
-            },
-            v1::Reason::InvalidSchema,
-            Code::InvalidArgument,
-        ),
-        (
-            Refusal::InvalidParameter {
-                parameter: n(),
-                rule: ParameterRule::TooMany { max: 1 },
-            },
-            v1::Reason::InvalidParameter,
-            Code::InvalidArgument,
-        ),
-        (
-            Refusal::DatabaseNotFound { name: n() },
-            v1::Reason::DatabaseNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::DatabaseExists { name: n() },
-            v1::Reason::DatabaseExists,
-            Code::AlreadyExists,
-        ),
-        (
-            Refusal::DatabaseNotEmpty { name: n() },
-            v1::Reason::DatabaseNotEmpty,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::DatabaseIsDefault,
-            v1::Reason::DatabaseIsDefault,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::DatabaseLimit,
-            v1::Reason::DatabaseLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::CollectionNotFound {
-                database: n(),
-                name: n(),
-            },
-            v1::Reason::CollectionNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::CollectionIdNotFound { id: CollectionId(1) },
-            v1::Reason::CollectionNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::CollectionExists {
-                database: n(),
-                name: n(),
-            },
-            v1::Reason::CollectionExists,
-            Code::AlreadyExists,
-        ),
-        (
-            Refusal::CollectionLimit,
-            v1::Reason::CollectionLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::CollectionAliasConflict {
-                database: n(),
-                name: n(),
-                why: AliasConflict::IsAlias,
-            },
-            v1::Reason::CollectionAliasConflict,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::PartitionLimit { collection: n() },
-            v1::Reason::PartitionLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::CapacityLimit,
-            v1::Reason::PartitionLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::PartitionFixed {
-                collection: n(),
-                name: n(),
-                why: FixedPartition::Default,
-            },
-            v1::Reason::PartitionFixed,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::AliasNotFound {
-                database: n(),
-                name: n(),
-            },
-            v1::Reason::AliasNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::AliasExists {
-                database: n(),
-                name: n(),
-                collection: n(),
-            },
-            v1::Reason::AliasExists,
-            Code::AlreadyExists,
-        ),
-        (
-            Refusal::AliasCollectionConflict {
-                database: n(),
-                name: n(),
-            },
-            v1::Reason::AliasCollectionConflict,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::AliasLimit { collection: n() },
-            v1::Reason::AliasLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::SessionNotFound { session, epoch },
-            v1::Reason::SessionNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::SessionFenced { session, epoch },
-            v1::Reason::SessionFenced,
-            Code::Aborted,
-        ),
-        (
-            Refusal::SessionLimit,
-            v1::Reason::SessionLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::ClientUnknown { client: ClientId(1) },
-            v1::Reason::ClientUnknown,
-            Code::Aborted,
-        ),
-        (
-            Refusal::RequestForgotten {
-                sequence: 1,
-                floor: 2,
-            },
-            v1::Reason::RequestForgotten,
-            Code::Aborted,
-        ),
-        (
-            Refusal::ClientAnswersLimit,
-            v1::Reason::ClientAnswersLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::ClientLimit,
-            v1::Reason::ClientLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::SegmentNotFound {
-                collection: CollectionId(1),
-                segment,
-            },
-            v1::Reason::SegmentNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::ChannelNotFound {
-                collection: CollectionId(1),
-                shard: 2,
-            },
-            v1::Reason::ChannelNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::ChannelNotHeld {
-                collection: CollectionId(1),
-                shard: 2,
-            },
-            v1::Reason::ChannelNotHeld,
-            Code::Aborted,
-        ),
-        (
-            Refusal::SegmentState {
-                segment,
-                is: SegmentState::Growing,
-                wanted: SegmentState::Flushed,
-            },
-            v1::Reason::SegmentState,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::SegmentAssigned {
-                segment,
-                until: LogTime(2),
-            },
-            v1::Reason::SegmentAssigned,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::SegmentBehind {
-                segment,
-                checkpoint: 2,
-            },
-            v1::Reason::SegmentBehind,
-            Code::FailedPrecondition,
-        ),
-        (
-            Refusal::SegmentChanged { segment },
-            v1::Reason::SegmentChanged,
-            Code::Aborted,
-        ),
-        (
-            Refusal::SegmentExists { segment },
-            v1::Reason::SegmentExists,
-            Code::AlreadyExists,
-        ),
-        (
-            Refusal::SegmentBinlogLimit { segment },
-            v1::Reason::SegmentBinlogLimit,
-            Code::ResourceExhausted,
-        ),
-        (
-            Refusal::InvalidIndex {
-                name: n(),
-                rule: IndexRule::NoField,
-            },
-            v1::Reason::InvalidIndex,
-            Code::InvalidArgument,
-        ),
-        (
-            Refusal::IndexNotFound {
-                collection: n(),
-                name: n(),
-            },
-            v1::Reason::IndexNotFound,
-            Code::NotFound,
-        ),
-        (
-            Refusal::IndexExists {
-                collection: n(),
-                name: n(),
-                why: IndexConflict::NameTaken,
-            },
-            v1::Reason::IndexExists,
-            Code::AlreadyExists,
-        ),
-        (
-            Refusal::FeatureLevel { needs: 2, has: 1 },
-            v1::Reason::FeatureLevel,
-            Code::FailedPrecondition,
-        ),
-    ];
-    for (refusal, reason, code) in cases {
-        let status = refused(&refusal);
+    let cases = cases! {
+        Code::NotFound => {
+            Refusal::PartitionNotFound { collection: n(), name: n() } => PartitionNotFound,
+            Refusal::ReplicaNotFound { collection: n(), id: QueryReplicaId(1) } => ReplicaNotFound,
+            Refusal::ResourceGroupNotFound { name: n() } => ResourceGroupNotFound,
+            Refusal::QueryNodeNotFound { name: n() } => QueryNodeNotFound,
+            Refusal::DatabaseNotFound { name: n() } => DatabaseNotFound,
+            Refusal::CollectionNotFound { database: n(), name: n() } => CollectionNotFound,
+            Refusal::CollectionIdNotFound { id: CollectionId(1) } => CollectionNotFound,
+            Refusal::AliasNotFound { database: n(), name: n() } => AliasNotFound,
+            Refusal::SessionNotFound { session, epoch } => SessionNotFound,
+            Refusal::SegmentNotFound { collection: CollectionId(1), segment } => SegmentNotFound,
+            Refusal::ChannelNotFound { collection: CollectionId(1), shard: 2 } => ChannelNotFound,
+            Refusal::IndexNotFound { collection: n(), name: n() } => IndexNotFound,
+        }
+        Code::FailedPrecondition => {
+            Refusal::CollectionNotLoaded { collection: n() } => CollectionNotLoaded,
+            Refusal::ReplicasTooFew { collection: n(), resource_group: n(), replicas: 1 } => ReplicasTooFew,
+            Refusal::ResourceGroupNotEmpty { name: n() } => ResourceGroupNotEmpty,
+            Refusal::ResourceGroupIsDefault => ResourceGroupIsDefault,
+            Refusal::DatabaseNotEmpty { name: n() } => DatabaseNotEmpty,
+            Refusal::DatabaseIsDefault => DatabaseIsDefault,
+            Refusal::CollectionAliasConflict { database: n(), name: n(), why: AliasConflict::IsAlias } =>
+                CollectionAliasConflict,
+            Refusal::PartitionFixed { collection: n(), name: n(), why: FixedPartition::Default } =>
+                PartitionFixed,
+            Refusal::AliasCollectionConflict { database: n(), name: n() } => AliasCollectionConflict,
+            Refusal::SegmentState { segment, is: SegmentState::Growing, wanted: SegmentState::Flushed } =>
+                SegmentState,
+            Refusal::SegmentAssigned { segment, until: LogTime(2) } => SegmentAssigned,
+            Refusal::SegmentBehind { segment, checkpoint: 2 } => SegmentBehind,
+            Refusal::FeatureLevel { needs: 2, has: 1 } => FeatureLevel,
+        }
+        Code::AlreadyExists => {
+            Refusal::ResourceGroupExists { name: n() } => ResourceGroupExists,
+            Refusal::DatabaseExists { name: n() } => DatabaseExists,
+            Refusal::CollectionExists { database: n(), name: n() } => CollectionExists,
+            Refusal::AliasExists { database: n(), name: n(), collection: n() } => AliasExists,
+            Refusal::SegmentExists { segment } => SegmentExists,
+            Refusal::IndexExists { collection: n(), name: n(), why: IndexConflict::NameTaken } => IndexExists,
+        }
+        Code::ResourceExhausted => {
+            Refusal::ResourceGroupLimit => ResourceGroupLimit,
+            Refusal::TransferredNodeLimit => TransferredNodeLimit,
+            Refusal::DatabaseLimit => DatabaseLimit,
+            Refusal::CollectionLimit => CollectionLimit,
+            Refusal::PartitionLimit { collection: n() } => PartitionLimit,
+            Refusal::CapacityLimit => PartitionLimit,
+            Refusal::AliasLimit { collection: n() } => AliasLimit,
+            Refusal::SessionLimit => SessionLimit,
+            Refusal::ClientAnswersLimit => ClientAnswersLimit,
+            Refusal::ClientLimit => ClientLimit,
+            Refusal::SegmentBinlogLimit { segment } => SegmentBinlogLimit,
+        }
+        Code::InvalidArgument => {
+            Refusal::InvalidName { kind: NameKind::Alias, name: n(), rule: NameRule::Empty } => InvalidName,
+            Refusal::InvalidSchema { field: n(), rule: SchemaRule::NoVector } => InvalidSchema,
+            Refusal::InvalidParameter { parameter: n(), rule: ParameterRule::TooMany { max: 1 } } =>
+                InvalidParameter,
+            Refusal::InvalidIndex { name: n(), rule: IndexRule::NoField } => InvalidIndex,
+        }
+        Code::Aborted => {
+            Refusal::SessionFenced { session, epoch } => SessionFenced,
+            Refusal::ClientUnknown { client: ClientId(1) } => ClientUnknown,
+            Refusal::RequestForgotten { sequence: 1, floor: 2 } => RequestForgotten,
+            Refusal::ChannelNotHeld { collection: CollectionId(1), shard: 2 } => ChannelNotHeld,
+            Refusal::SegmentChanged { segment } => SegmentChanged,
+        }
+    };
+    for (rejection, reason, code) in cases {
+        let status = rejected(rejection.clone());
         assert_eq!(
             (status.code(), status.message()),
-            (code, refusal.to_string().as_str())
+            (code, rejection.to_string().as_str())
         );
-        let milvus_code = refusal.milvus_code();
+        let milvus_code = rejection.milvus_code();
         let want = Kind::Refused(v1::Refused {
             reason: reason.into(),
             milvus_code,
@@ -422,7 +165,7 @@ fn unavailable_reports_the_outcome_and_the_leader() {
         (Unavailable::Stopped, Code::Unavailable, "not-executed", None),
     ];
     for (case, code, outcome, address) in cases {
-        let status = unavailable(&case);
+        let status = unavailable(case.clone());
         assert_eq!(status.code(), code, "{case:?}");
         assert_eq!(trailer(&status, "quorate-outcome"), Some(outcome), "{case:?}");
         assert_eq!(trailer(&status, "quorate-leader-address"), address, "{case:?}");
@@ -473,7 +216,7 @@ fn transfer_errors_map_to_codes_and_outcomes() {
 #[test]
 fn member_errors_map_to_codes_outcomes_and_reasons() {
     let no_leader = Leadership::default();
-    let refused = |reason| (Code::FailedPrecondition, "not-executed", Some(reason));
+    let failed = |reason| (Code::FailedPrecondition, "not-executed", Some(reason));
     let name = || quorate_types::MemberName::new("c").expect("a good name");
     let cases = [
         (MemberError::NotLeader, (Code::Unavailable, "not-executed", None)),
@@ -489,9 +232,9 @@ fn member_errors_map_to_codes_outcomes_and_reasons() {
                 node: NodeId(9),
                 why: "it is not connected".to_owned(),
             },
-            refused("MEMBER_BEHIND"),
+            failed("MEMBER_BEHIND"),
         ),
-        (MemberError::Even { voters: 4 }, refused("EVEN_VOTERS")),
+        (MemberError::Even { voters: 4 }, failed("EVEN_VOTERS")),
         (
             MemberError::QuorumAtRisk {
                 whose: "future",
@@ -499,15 +242,15 @@ fn member_errors_map_to_codes_outcomes_and_reasons() {
                 reachable: 1,
                 needed: 2,
             },
-            refused("QUORUM_AT_RISK"),
+            failed("QUORUM_AT_RISK"),
         ),
-        (MemberError::LastVoter, refused("QUORUM_AT_RISK")),
+        (MemberError::LastVoter, failed("QUORUM_AT_RISK")),
         (
             MemberError::RunsAlready {
                 name: name(),
                 node: NodeId(3),
             },
-            refused("QUORUM_AT_RISK"),
+            failed("QUORUM_AT_RISK"),
         ),
         (
             MemberError::TooMany { voters: 9, max: 7 },
@@ -536,7 +279,7 @@ fn only_tonics_decoding_errors_get_a_detail() {
         (Status::out_of_range("too large"), Code::InvalidArgument, true),
         (Status::internal("failed to decode"), Code::InvalidArgument, true),
         (Status::unimplemented("no such call"), Code::Unimplemented, false),
-        (refused(&Refusal::SessionLimit), Code::ResourceExhausted, true),
+        (rejected(Refusal::SessionLimit), Code::ResourceExhausted, true),
         (Status::not_found("no such service"), Code::NotFound, false),
     ];
     for (status, code, has_detail) in cases {
@@ -549,8 +292,8 @@ fn only_tonics_decoding_errors_get_a_detail() {
             "{status:?}"
         );
     }
-    let fine = add_error_detail(Response::new(Body::empty()));
-    assert!(!fine.headers().contains_key("grpc-status"));
+    let success = add_error_detail(Response::new(Body::empty()));
+    assert!(!success.headers().contains_key("grpc-status"));
 }
 
 #[test]
@@ -565,7 +308,7 @@ fn timestamp_errors_report_their_reason() {
         ),
     ];
     for (why, reason, message) in cases {
-        let status = no_timestamps(&why);
+        let status = no_timestamps(why);
         assert_eq!(status.code(), Code::FailedPrecondition);
         assert_eq!(trailer(&status, "quorate-reason"), Some(reason));
         assert!(status.message().contains(message), "{status:?}");

@@ -17,7 +17,7 @@ use crate::limits::{CLIENT_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, RESERVED_FILES
 /// The delay after a failed accept.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between warnings that a port has too many connections.
-const WARN_EVERY: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many connections each port accepts.
 pub(crate) struct ConnectionLimits {
@@ -64,7 +64,7 @@ pub async fn accept<F>(
             }
         };
         let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
-            if last_warning.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            if last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
                 last_warning = Some(Instant::now());
                 let address = listener.local_address().unwrap_or_default();
                 tracing::warn!(

@@ -10,7 +10,7 @@ use std::ops::Range;
 use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
 
-const FRAME_HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 /// The server accepts no larger frame.
 const PAYLOAD_BYTES_MAX: usize = 16_384;
 const HEADERS: u8 = 0x1;
@@ -21,14 +21,14 @@ const AUTHORITY_INDEX: usize = 1;
 
 /// A filter over the frames that a client sends after the connection preface.
 #[derive(Default)]
-pub(crate) struct Repair {
+pub(crate) struct AuthorityRepair {
     /// The bytes of an incomplete frame.
     input: Vec<u8>,
     /// The client sends the value again whenever its table evicts it, so all later frames are inspected.
     has_repaired: bool,
 }
 
-impl Repair {
+impl AuthorityRepair {
     /// Appends the frames that `bytes` complete to `output`. Returns false once the filter is no longer
     /// needed; it then holds nothing back.
     pub(crate) fn filter(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> bool {
@@ -40,7 +40,7 @@ impl Repair {
                 output.extend_from_slice(rest);
                 return false;
             }
-            let Some((frame, after)) = rest.split_at_checked(FRAME_HEAD_BYTES + length) else {
+            let Some((frame, after)) = rest.split_at_checked(FRAME_HEADER_BYTES + length) else {
                 break;
             };
             match (kind == HEADERS).then(|| repaired(frame)) {
@@ -74,7 +74,7 @@ fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
     put_length(&mut repaired, value.len());
     repaired.resize(repaired.len() + value.len(), b'x');
     repaired.extend_from_slice(&frame[span.end..]);
-    let length = u32::try_from(repaired.len() - FRAME_HEAD_BYTES).ok()?;
+    let length = u32::try_from(repaired.len() - FRAME_HEADER_BYTES).ok()?;
     repaired[..3].copy_from_slice(&length.to_be_bytes()[1..]);
     Some(repaired)
 }
@@ -85,7 +85,7 @@ fn find_authority(frame: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
     let flags = frame[4];
     let mut block = Block {
         bytes: frame,
-        at: FRAME_HEAD_BYTES,
+        at: FRAME_HEADER_BYTES,
     };
     if flags & PADDED != 0 {
         let padding = usize::from(block.byte()?);
@@ -149,16 +149,16 @@ impl<'a> Block<'a> {
 
     /// Whether the next string is Huffman-coded, and its bytes.
     fn string(&mut self) -> Option<(bool, &'a [u8])> {
-        let is_coded = *self.bytes.get(self.at)? & 0x80 != 0;
+        let is_huffman = *self.bytes.get(self.at)? & 0x80 != 0;
         let length = self.integer(7)?;
         let bytes = self.bytes.get(self.at..self.at + length)?;
         self.at += length;
-        Some((is_coded, bytes))
+        Some((is_huffman, bytes))
     }
 }
 
-fn decoded((is_coded, bytes): (bool, &[u8])) -> Option<Vec<u8>> {
-    if !is_coded {
+fn decoded((is_huffman, bytes): (bool, &[u8])) -> Option<Vec<u8>> {
+    if !is_huffman {
         return Some(bytes.to_vec());
     }
     let mut plain = Vec::new();
@@ -187,22 +187,23 @@ mod tests {
     const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     const END_HEADERS: u8 = 0x4;
 
-    fn string(text: &str, is_coded: bool) -> Vec<u8> {
+    fn string(text: &str, is_huffman: bool) -> Vec<u8> {
         let mut bytes = Vec::new();
-        match is_coded {
-            true => httlib_huffman::encode(text.as_bytes(), &mut bytes).unwrap(),
-            false => bytes.extend_from_slice(text.as_bytes()),
+        if is_huffman {
+            httlib_huffman::encode(text.as_bytes(), &mut bytes).unwrap();
+        } else {
+            bytes.extend_from_slice(text.as_bytes());
         }
         let mut string = Vec::new();
         put_length(&mut string, bytes.len());
-        string[0] |= u8::from(is_coded) << 7;
+        string[0] |= u8::from(is_huffman) << 7;
         [string, bytes].concat()
     }
 
     fn headers(stream: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
         let [high, low] = u16::try_from(payload.len()).unwrap().to_be_bytes();
-        let head = [0, high, low, HEADERS, flags | END_HEADERS, 0, 0, 0, stream];
-        [&head[..], payload].concat()
+        let header = [0, high, low, HEADERS, flags | END_HEADERS, 0, 0, 0, stream];
+        [&header[..], payload].concat()
     }
 
     /// `POST`, `http` and `/` from the static table, then `field`.
@@ -212,11 +213,12 @@ mod tests {
 
     /// The output for `input` in pieces of this size, and whether the filter is still needed.
     fn filtered(input: &[u8], piece: usize) -> (Vec<u8>, bool) {
-        let (mut repair, mut output, mut is_needed) = (Repair::default(), Vec::new(), true);
+        let (mut repair, mut output, mut is_needed) = (AuthorityRepair::default(), Vec::new(), true);
         for bytes in input.chunks(piece) {
-            match is_needed {
-                true => is_needed = repair.filter(bytes, &mut output),
-                false => output.extend_from_slice(bytes),
+            if is_needed {
+                is_needed = repair.filter(bytes, &mut output);
+            } else {
+                output.extend_from_slice(bytes);
             }
         }
         (output, is_needed)
@@ -250,8 +252,8 @@ mod tests {
             long.as_str(),
         ];
         for value in values {
-            for is_coded in [false, true] {
-                let (name, text) = (string(":authority", is_coded), string(value, is_coded));
+            for is_huffman in [false, true] {
+                let (name, text) = (string(":authority", is_huffman), string(value, is_huffman));
                 let padded = [vec![2, 0, 0, 0, 0, 9], block(&[&[0x01], &text]), vec![0, 0]].concat();
                 let input = [
                     SETTINGS.to_vec(),

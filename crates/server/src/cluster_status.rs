@@ -69,7 +69,7 @@ impl MemberStatus {
 impl ClusterStatus {
     /// The replica that reports itself as leader. If several do, the one with the highest term; the others
     /// are stale.
-    pub fn leading(&self) -> Option<&MemberStatus> {
+    pub fn claimed_leader(&self) -> Option<&MemberStatus> {
         let leads = |replica: &&MemberStatus| {
             replica
                 .status()
@@ -83,24 +83,24 @@ impl ClusterStatus {
 
     /// The leader, if a majority of the voters supports it. A leader that has lost its majority cannot make
     /// progress, and may not have noticed yet.
-    pub fn in_power(&self) -> Option<&MemberStatus> {
-        let leading = self.leading()?;
-        (self.supporter_count(leading) >= self.majority()).then_some(leading)
+    pub fn leader_with_majority(&self) -> Option<&MemberStatus> {
+        let leader = self.claimed_leader()?;
+        (self.supporter_count(leader) >= self.majority()).then_some(leader)
     }
 
     /// Counts the voters that support this leader: itself, those linked to it, and those that report it as
     /// their leader.
-    fn supporter_count(&self, leading: &MemberStatus) -> usize {
-        let peers = leading.status().map_or(&[][..], |status| &status.peers);
+    fn supporter_count(&self, leader: &MemberStatus) -> usize {
+        let peers = leader.status().map_or(&[][..], |status| &status.peers);
         let linked = |node_id| peers.iter().any(|peer| peer.node_id == node_id && peer.linked);
         let agrees = |replica: &MemberStatus| {
             let topology = replica.status().and_then(|status| status.topology.as_ref());
             let hint = topology.and_then(|topology| topology.leader.as_ref());
-            hint.is_some_and(|hint| hint.node_id == leading.member.node_id && hint.term == leading.term())
+            hint.is_some_and(|hint| hint.node_id == leader.member.node_id && hint.term == leader.term())
         };
         let voters = self.voters().filter(|voter| {
             let node_id = voter.member.node_id;
-            node_id == leading.member.node_id || linked(node_id) || agrees(voter)
+            node_id == leader.member.node_id || linked(node_id) || agrees(voter)
         });
         voters.count()
     }
@@ -124,7 +124,7 @@ impl ClusterStatus {
     }
 
     /// The leader according to the replicas that responded, in the highest term.
-    pub fn believed(&self) -> Option<&v1::LeaderHint> {
+    pub fn reported_leader(&self) -> Option<&v1::LeaderHint> {
         let topologies = self.statuses().filter_map(|status| status.topology.as_ref());
         let hints = topologies.filter_map(|topology| topology.leader.as_ref());
         hints.max_by_key(|hint| hint.term)
@@ -149,7 +149,7 @@ impl ClusterStatus {
     /// The last leader change. Prefers the leader's own record, which has the phases, to the newest record of
     /// any replica.
     pub fn last_change(&self) -> Option<&LeaderChange> {
-        let leader = self.leading().and_then(MemberStatus::status);
+        let leader = self.claimed_leader().and_then(MemberStatus::status);
         let own = leader.and_then(|status| status.last_leader_change.as_ref());
         own.or_else(|| {
             let changes = self
@@ -190,15 +190,15 @@ impl ClusterStatus {
         let working = self.working_voters();
         let (voters, needed) = (self.voters().count(), self.majority());
         let count = format!("{working} of {voters} voters are responding");
-        if let Some(leading) = self.leading() {
+        if let Some(leader) = self.claimed_leader() {
             return format!(
                 "no leader with a majority: {} is the leader, but it has only {} of {voters} voters and \
                  needs {needed}; start the others",
-                leading.name(),
-                self.supporter_count(leading)
+                leader.name(),
+                self.supporter_count(leader)
             );
         }
-        match self.believed() {
+        match self.reported_leader() {
             _ if working < needed => {
                 format!("no leader: {count}, and {needed} are needed to elect one; start the others")
             }
@@ -299,13 +299,16 @@ mod tests {
             replica(2, Role::Leader, 9, 1),
             unreachable_member(3, ""),
         ]);
-        assert_eq!(both.leading().map(MemberStatus::name).as_deref(), Some("b"));
+        assert_eq!(
+            both.claimed_leader().map(MemberStatus::name).as_deref(),
+            Some("b")
+        );
         let none = cluster(vec![
             replica(1, Role::Follower, 9, 1),
             unreachable_member(2, "refused"),
         ]);
-        assert!(none.leading().is_none());
-        assert_eq!(none.believed().map(|hint| hint.node_id), Some(2));
+        assert!(none.claimed_leader().is_none());
+        assert_eq!(none.reported_leader().map(|hint| hint.node_id), Some(2));
         assert_eq!(none.name_of(2), "b");
         assert_eq!(none.name_of(9), "node 9");
     }
@@ -358,7 +361,7 @@ mod tests {
             ("single voter", vec![leader(false)], true),
         ];
         for (name, replicas, want) in cases {
-            assert_eq!(cluster(replicas).in_power().is_some(), want, "{name}");
+            assert_eq!(cluster(replicas).leader_with_majority().is_some(), want, "{name}");
         }
     }
 
@@ -402,8 +405,7 @@ mod tests {
 
     #[test]
     fn missing_leader_is_explained() {
-        let mut stopped = replica(2, Role::Stopped, 9, 1);
-        stopped.member.voter = true;
+        let stopped = replica(2, Role::Stopped, 9, 1);
         let mut alone = replica(2, Role::Leader, 9, 1);
         if let Ok(status) = &mut alone.answer {
             status.peers.clear();

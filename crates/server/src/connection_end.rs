@@ -71,10 +71,8 @@ impl From<&Result<(), hyper::Error>> for ServeOutcome {
     fn from(served: &Result<(), hyper::Error>) -> Self {
         match served {
             Ok(()) => Self::Done,
-            Err(error) => match error.source().is_some_and(|source| source.is::<io::Error>()) {
-                true => Self::Failed,
-                false => Self::ProtocolError,
-            },
+            Err(error) if error.source().is_some_and(|source| source.is::<io::Error>()) => Self::Failed,
+            Err(_) => Self::ProtocolError,
         }
     }
 }
@@ -174,64 +172,18 @@ mod tests {
 
     #[test]
     fn connection_ends_are_classified() {
+        use ServeOutcome::{Done, Failed, ProtocolError};
+        let (eof, timeout) = (Some(TransportEnd::Disconnected), Some(TransportEnd::Unreachable));
         let cases = [
-            (
-                "closed by the client",
-                Some(TransportEnd::Disconnected),
-                ServeOutcome::Done,
-                false,
-                Ended::Broken,
-            ),
-            (
-                "reset by the client",
-                Some(TransportEnd::Disconnected),
-                ServeOutcome::Failed,
-                false,
-                Ended::Broken,
-            ),
-            ("graceful close", None, ServeOutcome::Done, false, Ended::Broken),
-            (
-                "unreachable",
-                Some(TransportEnd::Unreachable),
-                ServeOutcome::Failed,
-                false,
-                Ended::Silent,
-            ),
-            (
-                "protocol error",
-                None,
-                ServeOutcome::ProtocolError,
-                false,
-                Ended::Closed,
-            ),
-            (
-                "protocol error, then disconnected",
-                Some(TransportEnd::Disconnected),
-                ServeOutcome::ProtocolError,
-                false,
-                Ended::Closed,
-            ),
-            (
-                "server-side failure",
-                None,
-                ServeOutcome::Failed,
-                false,
-                Ended::Closed,
-            ),
-            (
-                "shutting down",
-                Some(TransportEnd::Disconnected),
-                ServeOutcome::Done,
-                true,
-                Ended::Closed,
-            ),
-            (
-                "shutting down, client unreachable",
-                Some(TransportEnd::Unreachable),
-                ServeOutcome::Failed,
-                true,
-                Ended::Closed,
-            ),
+            ("closed by the client", eof, Done, false, Ended::Broken),
+            ("reset by the client", eof, Failed, false, Ended::Broken),
+            ("graceful close", None, Done, false, Ended::Broken),
+            ("unreachable", timeout, Failed, false, Ended::Silent),
+            ("protocol error", None, ProtocolError, false, Ended::Closed),
+            ("protocol error and EOF", eof, ProtocolError, false, Ended::Closed),
+            ("server-side failure", None, Failed, false, Ended::Closed),
+            ("shutting down", eof, Done, true, Ended::Closed),
+            ("shutdown and timeout", timeout, Failed, true, Ended::Closed),
         ];
         for (name, end, served, is_shutting_down, want) in cases {
             assert_eq!(classify(end, served, is_shutting_down), want, "{name}");

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quorate_host::{Connection, Monitored, NO_PING_TIMEOUT, Socket};
 
-use crate::limits::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PING_EVERY, PING_EVERY_MAX, PING_LATER};
+use crate::limits::{
+    KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PING_INTERVAL, PING_INTERVAL_MAX, PING_INTERVAL_PER_TASK,
+};
 
 /// etcd's keepalive settings: a client may be silent for their sum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +32,10 @@ impl Keepalive {
 
     /// The idle time before a new connection is pinged, given the replica's number of connections and calls.
     pub(crate) fn ping_after(self, tasks: usize) -> Duration {
-        let for_load = PING_LATER.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-        for_load.clamp(PING_EVERY, PING_EVERY_MAX).min(self.interval)
+        let for_load = PING_INTERVAL_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+        for_load
+            .clamp(PING_INTERVAL, PING_INTERVAL_MAX)
+            .min(self.interval)
     }
 
     pub(crate) fn monitor<S>(
@@ -47,9 +51,10 @@ impl Keepalive {
 
     fn ping_timeout(self, ping_after: Duration, needs_prompt_pongs: bool) -> Duration {
         let rest = self.interval + self.timeout - ping_after;
-        match needs_prompt_pongs {
-            true => rest.min(ping_after),
-            false => rest,
+        if needs_prompt_pongs {
+            rest.min(ping_after)
+        } else {
+            rest
         }
     }
 }

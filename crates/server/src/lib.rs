@@ -14,6 +14,7 @@ mod authority;
 pub mod cluster_status;
 mod connection_end;
 mod console;
+mod deprecated;
 mod descriptors;
 mod environment;
 mod health;

@@ -14,7 +14,7 @@ pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// The HTTP/2 flow control window of one connection.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.
-pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling
 /// intervals of clients, so that a request rarely races with the close.
 pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
@@ -30,12 +30,12 @@ pub const GATEWAY_BUDGET_BYTES: usize = 128 << 20;
 pub const GATEWAY_BUDGET_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A client that has been idle this long gets an HTTP/2 ping, which resets a connection that a firewall has
 /// dropped. Under the lease policy, a client that renews leases has the same time again to respond.
-pub const PING_EVERY: Duration = Duration::from_secs(2);
-/// The ping interval per open connection and call, if that adds up to more than [`PING_EVERY`]. Otherwise a
+pub const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// The ping interval per open connection and call, if that adds up to more than [`PING_INTERVAL`]. Otherwise a
 /// follower with thousands of clients would spend most of its time on pings.
-pub const PING_LATER: Duration = Duration::from_millis(2);
+pub const PING_INTERVAL_PER_TASK: Duration = Duration::from_millis(2);
 /// The upper limit of the ping interval under load.
-pub const PING_EVERY_MAX: Duration = Duration::from_secs(20);
+pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(20);
 /// A connection gets no GOAWAY before this age, unless the server stops. A client that dials this replica by
 /// name reconnects to it at once, and must not have to do so for every call.
 pub const GOAWAY_AGE_MIN: Duration = Duration::from_secs(1);
@@ -47,18 +47,18 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Connections to the HTTP port; more are closed at once. A low limit on open files allows fewer.
 pub const HTTP_CONNECTIONS_MAX: usize = 256;
 /// A client of the HTTP port has this long to send a request's headers, and may be idle for as long.
-pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a request's headers on the client port, as in etcd.
-pub const CLIENT_HEAD_BYTES_MAX: u32 = (1 << 20) + 4_096;
+pub const CLIENT_HEADER_BYTES_MAX: u32 = (1 << 20) + 4_096;
 /// Header fields of an HTTP/1 request to the client port. hyper allocates space for all of them on each
 /// request.
 pub const CLIENT_HEADERS_MAX: usize = 1_024;
 /// The maximum size of a request's headers on the HTTP port.
-pub const HTTP_HEAD_BYTES_MAX: usize = 16 * 1024;
+pub const HTTP_HEADER_BYTES_MAX: usize = 16 * 1024;
 /// A connection to the HTTP port is closed at this age, so that a client that never reads its response cannot
 /// hold it.
-pub const HTTP_CONNECTION_LIFE_MAX: Duration = Duration::from_secs(300);
+pub const HTTP_CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 /// The console's document is built at most this often, however many browsers poll.
-pub const CONSOLE_REFRESH_EVERY: Duration = Duration::from_secs(1);
+pub const CONSOLE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Requests that wait for the console's next document; more get 503, which leaves connections for the probes.
 pub const CONSOLE_VIEWERS_MAX: usize = 64;

@@ -1,6 +1,6 @@
 //! Detects from the first bytes of a client's connection whether it speaks HTTP/2 or HTTP/1.
 //!
-//! A silent connection is closed after [`GREETING_TIMEOUT`]. hyper alone would wait forever, because its
+//! A silent connection is closed after [`PREFACE_TIMEOUT`]. hyper alone would wait forever, because its
 //! pings begin only after the preface.
 
 use std::io;
@@ -11,8 +11,8 @@ use quorate_host::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
-use crate::authority::Repair;
-use crate::limits::GREETING_TIMEOUT;
+use crate::authority::AuthorityRepair;
+use crate::limits::PREFACE_TIMEOUT;
 
 /// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -29,7 +29,7 @@ pub enum Protocol {
 /// A connection whose protocol is known. Reads start at its first byte.
 pub struct Detected {
     stream: Stream,
-    repair: Option<Repair>,
+    repair: Option<AuthorityRepair>,
 }
 
 /// Detects the protocol. Returns `None` if the client sends something other than HTTP, or nothing in time.
@@ -48,14 +48,14 @@ pub async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
         }
         Some(Protocol::Http2)
     };
-    let Ok(Some(protocol)) = timeout(GREETING_TIMEOUT, protocol).await else {
+    let Ok(Some(protocol)) = timeout(PREFACE_TIMEOUT, protocol).await else {
         tracing::debug!("closed a connection that does not use HTTP");
         return None;
     };
     stream.unread(&first[..read]);
     let detected = Detected {
         stream,
-        repair: (protocol == Protocol::Http2).then(Repair::default),
+        repair: (protocol == Protocol::Http2).then(AuthorityRepair::default),
     };
     Some((protocol, detected))
 }
@@ -131,8 +131,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silent_connection_times_out() {
         let (_client, server) = duplex(64);
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         assert!(detect(Stream::new(server)).await.is_none());
-        assert_eq!(began.elapsed(), GREETING_TIMEOUT);
+        assert_eq!(started.elapsed(), PREFACE_TIMEOUT);
     }
 }

@@ -26,12 +26,12 @@ use crate::console::{Console, Sources};
 use crate::environment::{Environment, HasSessionStream};
 use crate::keepalive::Keepalive;
 use crate::limits::{
-    CLIENT_HEAD_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
+    CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
     GOAWAY_AGE_MIN, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
-use crate::streams::{Calls, Executor};
+use crate::streams::{ConnectionService, Executor};
 use crate::{health, http};
 
 /// How long [`Server::close`] waits for cancelled tasks.
@@ -246,7 +246,7 @@ impl Connections {
             return;
         };
         let open = TaskTracker::new();
-        let calls = Calls {
+        let service = ConnectionService {
             routes: self.routes.clone(),
             http_routes: self.http_routes.clone(),
             connection: served.connection(),
@@ -257,7 +257,7 @@ impl Connections {
         let (ended, recorder) = match protocol {
             Protocol::Http1 => {
                 let (stream, recorder) = Observed::new(stream);
-                let connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), calls));
+                let connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), service));
                 let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
                 (ended.await, recorder)
             }
@@ -268,7 +268,7 @@ impl Connections {
                     .monitor(stream, socket, ping_after, served.connection());
                 let (stream, recorder) = Observed::new(stream);
                 let builder = self.http2_builder(open, ping_after);
-                let connection = Box::pin(builder.serve_connection(TokioIo::new(stream), calls));
+                let connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
                 let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
                 (ended.await, recorder)
             }
@@ -293,14 +293,14 @@ impl Connections {
         shut_down: impl FnOnce(Pin<&mut C>),
     ) -> Option<(C::Output, bool)> {
         let (client, old_enough) = (served.connection(), sleep(GOAWAY_AGE_MIN));
-        let sent_away = async {
+        let goaway = async {
             client.go_away_requested().await;
             old_enough.await;
         };
         tokio::select! {
             ended = &mut connection => return Some((ended, false)),
             () = self.draining.cancelled() => {}
-            () = sent_away => {}
+            () = goaway => {}
         }
         shut_down(connection.as_mut());
         Some((self.abort.run_until_cancelled(connection).await?, true))
@@ -319,7 +319,7 @@ impl Connections {
             // With the default of 20, a busy replica would close a connection whose clients cancel many calls
             // to move to a new leader, and break all the sessions on it.
             .max_pending_accept_reset_streams(self.streams_max as usize)
-            .max_header_list_size(CLIENT_HEAD_BYTES_MAX)
+            .max_header_list_size(CLIENT_HEADER_BYTES_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .keep_alive_interval(ping_after)
@@ -333,7 +333,7 @@ fn http1_builder() -> http1::Builder {
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(CLIENT_HTTP1_IDLE_MAX)
-        .max_buf_size(CLIENT_HEAD_BYTES_MAX as usize)
+        .max_buf_size(CLIENT_HEADER_BYTES_MAX as usize)
         .max_headers(CLIENT_HEADERS_MAX)
         // Otherwise hyper copies a body and drops it, which releases a gateway response's share of the budget
         // before it is sent.

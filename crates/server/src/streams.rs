@@ -40,7 +40,7 @@ where
 }
 
 /// Routes the requests of a connection, of either HTTP version.
-pub(crate) struct Calls {
+pub(crate) struct ConnectionService {
     pub(crate) routes: MeteredRoutes,
     /// The routes for everything that is not gRPC.
     pub(crate) http_routes: Router,
@@ -51,7 +51,7 @@ pub(crate) struct Calls {
     pub(crate) streams_max: usize,
 }
 
-impl Calls {
+impl ConnectionService {
     /// HTTP/2 alone does not mean gRPC: over TLS, curl and Prometheus negotiate it too.
     fn is_grpc(&self, request: &Request<Incoming>) -> bool {
         let content_type = request.headers().get(CONTENT_TYPE);
@@ -64,11 +64,12 @@ impl Calls {
         let is_grpc = self.is_grpc(&request);
         if self.open.len() >= self.streams_max {
             let what = "too many streams on this connection";
-            return Box::pin(ready(match is_grpc {
-                true => quorate_api::overloaded(Unavailable::Overloaded { what }.to_string()).into_http(),
-                false => (StatusCode::TOO_MANY_REQUESTS, what)
+            return Box::pin(ready(if is_grpc {
+                quorate_api::overloaded(Unavailable::Overloaded { what }.to_string()).into_http()
+            } else {
+                (StatusCode::TOO_MANY_REQUESTS, what)
                     .into_response()
-                    .map(Body::new),
+                    .map(Body::new)
             }));
         }
         request.extensions_mut().insert(self.connection.clone());
@@ -86,7 +87,7 @@ impl Calls {
     }
 }
 
-impl hyper::service::Service<Request<Incoming>> for Calls {
+impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future =

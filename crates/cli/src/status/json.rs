@@ -98,12 +98,12 @@ json_view! {
 
 impl View {
     pub(super) fn of(cluster: &ClusterStatus) -> Self {
-        let leader = cluster.leading().map(|leading| LeaderView {
+        let leader = cluster.claimed_leader().map(|leading| LeaderView {
             node_id: leading.member.node_id,
             name: leading.member.name.clone(),
             client_address: leading.member.client_address.clone(),
             term: leading.term(),
-            has_majority: cluster.in_power().is_some(),
+            has_majority: cluster.leader_with_majority().is_some(),
         });
         Self {
             cluster_id: cluster.cluster_id(),

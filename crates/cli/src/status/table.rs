@@ -52,9 +52,9 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
 }
 
 fn leader(cluster: &ClusterStatus) -> String {
-    if let Some(leading) = cluster.leading() {
+    if let Some(leading) = cluster.claimed_leader() {
         let member = &leading.member;
-        let majority_note = if cluster.in_power().is_none() {
+        let majority_note = if cluster.leader_with_majority().is_none() {
             "; WITHOUT A MAJORITY"
         } else {
             ""
@@ -67,7 +67,7 @@ fn leader(cluster: &ClusterStatus) -> String {
             leading.term()
         );
     }
-    match cluster.believed() {
+    match cluster.reported_leader() {
         Some(hint) => format!(
             "not responding; last known leader is {}, term {}",
             cluster.name_of(hint.node_id),

@@ -20,9 +20,9 @@ pub(crate) mod role;
 mod schema;
 pub(crate) mod selector;
 pub(crate) mod session;
-pub(crate) mod shard;
+pub(crate) mod shard_view;
 pub(crate) mod watch;
-pub(crate) mod work;
+pub(crate) mod worker;
 pub(crate) mod write;
 
 #[cfg(test)]

@@ -81,7 +81,9 @@ fn reads_report_what_is_loaded_and_where() {
             partitions: partitions.iter().map(|name| n(name)).collect(),
             ..Default::default()
         };
-        let response = request.response(&image).map_err(|refusal| refusal.to_string())?;
+        let response = request
+            .response(&image)
+            .map_err(|rejection| rejection.to_string())?;
         let progress = response.progress.expect("progress is set");
         Ok((progress.state(), progress.percent, progress.shards))
     };
@@ -152,7 +154,7 @@ fn reads_report_what_is_loaded_and_where() {
         let response = request.response(&image);
         response
             .map(|response| response.segments.len())
-            .map_err(|refusal| refusal.to_string())
+            .map_err(|rejection| rejection.to_string())
     };
     assert_eq!(segments("books", replicas[1].replica_id), Ok(0));
     assert_eq!(

@@ -356,7 +356,7 @@ mod tests {
             };
             change(&mut selector);
             let selector = work_selector("work", Some(selector)).expect("well-formed");
-            let items = selector.find(&image).map_err(|refusal| refusal.to_string())?;
+            let items = selector.find(&image).map_err(|rejection| rejection.to_string())?;
             Ok(items.iter().map(Work::kind).collect::<Vec<_>>())
         };
         let all = [

@@ -24,7 +24,7 @@ use crate::context::ServiceContext;
 use crate::{deadline, status};
 
 /// Less than the five seconds that `cluster.proto` promises, to allow for transit time.
-const REPEAT_EVERY: Duration = Duration::from_secs(4);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// How long to wait for an election to finish before notifying listeners. An election usually takes
 /// milliseconds. Telling thousands of clients first that there is no leader would delay it, and they have
 /// already seen their connection to the leader break.
@@ -43,8 +43,8 @@ pub(super) struct Cluster {
     context: ServiceContext,
     /// Each open topology stream holds a clone, so the reference count counts the listeners.
     listeners: Arc<()>,
-    /// Leadership changes, delayed by [`SETTLE_TIME`], for staggered streams. An election has several steps, and
-    /// each would otherwise wake thousands of streams while the election and the first requests need the CPU.
+    /// Leadership changes, delayed by [`SETTLE_TIME`], for staggered streams. An election has several steps,
+    /// and each would otherwise wake thousands of streams while the election and the first requests need CPU.
     settled: watch::Receiver<Leadership>,
 }
 
@@ -78,7 +78,7 @@ impl v1::cluster_server::Cluster for Cluster {
         request: Request<v1::WatchTopologyRequest>,
     ) -> RpcResult<Self::WatchTopologyStream> {
         if self.context.stopping().is_cancelled() {
-            return Err(status::unavailable(&Unavailable::Stopped));
+            return Err(status::unavailable(Unavailable::Stopped));
         }
         let mut settled = self.settled.clone();
         // The first message covers everything published so far.
@@ -123,9 +123,9 @@ impl v1::cluster_server::Cluster for Cluster {
         // Node 0 lets the leader choose its successor.
         let to = Some(NodeId(request.get_ref().to)).filter(|node| node.0 != 0);
         self.context.check_leader()?;
-        let now = self.context.replica().transfer_leadership(to, deadline).await;
-        let now = now.map_err(|error| status::transfer(error, &self.context.leadership()))?;
-        let leader = status::leader(&now);
+        let transferred = self.context.replica().transfer_leadership(to, deadline).await;
+        let leadership = transferred.map_err(|error| status::transfer(error, &self.context.leadership()))?;
+        let leader = status::leader(&leadership);
         Ok(Response::new(v1::TransferLeadershipResponse { leader }))
     }
 }
@@ -176,7 +176,7 @@ impl TopologyWatch {
             self.members.mark_unchanged();
             self.membership = Membership::of(&self.context.replica().status());
         }
-        self.due = Some(Instant::now() + REPEAT_EVERY);
+        self.due = Some(Instant::now() + REPEAT_INTERVAL);
         self.last_sent = self.leadership.borrow_and_update().clone();
         Some(self.membership.topology(&self.last_sent))
     }

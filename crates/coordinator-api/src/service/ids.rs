@@ -20,8 +20,8 @@ impl v1::ids_server::Ids for Ids {
         self.0.check_leader()?;
         let allocated = self.0.replica().take_ids(count, deadline).await;
         let first = allocated
-            .map_err(|unavailable| status::unavailable(&unavailable))?
-            .map_err(|refusal| status::refused(&refusal))?;
+            .map_err(status::unavailable)?
+            .map_err(status::rejected)?;
         Ok(Response::new(v1::AllocIdResponse { first, count }))
     }
 }

@@ -1,10 +1,11 @@
 //! The `Members` and `PendingMembers` services: membership changes.
 
 use quorate_api::v1;
+use quorate_replica::MemberError;
 use quorate_replica::machine::Command;
 use quorate_server::status_message;
 use quorate_types::Member;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
@@ -26,8 +27,9 @@ impl v1::members_server::Members for Members {
         let change = member::change(request.into_inner()).map_err(status::malformed)?;
         self.0.check_leader()?;
         let changed = tokio::time::timeout_at(deadline, self.0.replica().change_members(change)).await;
-        let changed = changed.map_err(|_| status::member_outcome_unknown())?;
-        changed.map_err(|error| self.refused(&error))?;
+        // After a timeout, the change may still take effect.
+        let changed = changed.unwrap_or(Err(MemberError::OutcomeUnknown));
+        changed.map_err(|error| status::member(&error, &self.0.leadership()))?;
         let members = status_message::members(&self.0.replica().status());
         Ok(Response::new(v1::ChangeMembersResponse { members }))
     }
@@ -43,22 +45,13 @@ impl v1::pending_members_server::PendingMembers for Members {
         self.0.require_root(request.metadata(), deadline).await?;
         let new = member::new_member(request.into_inner()).map_err(status::malformed)?;
         let image = self.0.image(deadline).await?;
-        let is_member = self.started().iter().any(|member| new.matches(member));
+        let is_member = self.started_members().iter().any(|member| new.matches(member));
         if image.kv_auth().is_on() && !is_member {
             let command = Command::AddPendingMember(new);
-            image
-                .supports(&command)
-                .map_err(|refusal| status::refused(&refusal))?;
+            image.supports(&command).map_err(status::rejected)?;
             drop(image);
-            self.0
-                .propose(
-                    &Proposal {
-                        command,
-                        request: None,
-                    },
-                    deadline,
-                )
-                .await?;
+            let request = None;
+            self.0.propose(&Proposal { command, request }, deadline).await?;
         }
         Ok(Response::new(v1::AddPendingMemberResponse {}))
     }
@@ -70,7 +63,7 @@ impl v1::pending_members_server::PendingMembers for Members {
         let deadline = deadline::of(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let mut pending = self.0.image(deadline).await?.pending_members();
-        let started = self.started();
+        let started = self.started_members();
         pending.retain(|pending| !started.iter().any(|member| pending.started_as(member)));
         let members = pending.into_iter().map(member::pending).collect();
         Ok(Response::new(v1::ListPendingMembersResponse { members }))
@@ -78,11 +71,7 @@ impl v1::pending_members_server::PendingMembers for Members {
 }
 
 impl Members {
-    fn started(&self) -> Vec<Member> {
+    fn started_members(&self) -> Vec<Member> {
         self.0.replica().members().borrow().clone()
-    }
-
-    fn refused(&self, error: &quorate_replica::MemberError) -> Status {
-        status::member(error, &self.0.leadership())
     }
 }

@@ -53,7 +53,7 @@ pub fn start(
     let attachments = Arc::new(Attachments::new(lifecycle.tasks.clone()));
     lifecycle
         .tasks
-        .spawn(Arc::clone(&attachments).follow(replica, lifecycle.abort.clone()));
+        .spawn(Arc::clone(&attachments).watch_state(replica, lifecycle.abort.clone()));
 
     let ids = ids::Ids(context.clone());
     let members = members::Members(context.clone());

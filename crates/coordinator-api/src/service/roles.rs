@@ -72,7 +72,7 @@ impl v1::roles_server::Roles for Roles {
 impl Roles {
     fn on_leader(&self) -> Result<quorate_replica::Roles, Status> {
         self.0.check_leader()?;
-        self.0.replica().roles().map_err(|why| status::unavailable(&why))
+        self.0.replica().roles().map_err(status::unavailable)
     }
 
     async fn propose(&self, command: Command, deadline: Instant) -> Result<RoleStatus, Status> {
@@ -80,8 +80,8 @@ impl Roles {
         match roles.propose(command, deadline).await {
             Ok(Ok(Reply::Role(status))) => Ok(status),
             Ok(Ok(_)) => Err(Status::internal("a role command had another kind of result")),
-            Ok(Err(refusal)) => Err(status::refused(&refusal)),
-            Err(why) => Err(status::unavailable(&why)),
+            Ok(Err(rejection)) => Err(status::rejected(rejection)),
+            Err(why) => Err(status::unavailable(why)),
         }
     }
 }

@@ -55,7 +55,7 @@ impl v1::snapshots_server::Snapshots for Snapshots {
         self.context.require_root(request.metadata(), deadline).await?;
         self.context.check_leader()?;
         let backup_stream = self.begin(deadline).await;
-        let backup_stream = backup_stream.map_err(|unavailable| status::unavailable(&unavailable))?;
+        let backup_stream = backup_stream.map_err(status::unavailable)?;
         // Authentication may have been enabled since the first check, and the backup would then hold the
         // token secret.
         self.context.require_root(request.metadata(), deadline).await?;
@@ -96,7 +96,7 @@ impl BackupStream {
         }
         if self.stopping.is_cancelled() {
             self.finished = true;
-            return Some(Err(status::unavailable(&Unavailable::Stopped)));
+            return Some(Err(status::unavailable(Unavailable::Stopped)));
         }
         let part = match self.summary.take() {
             Some(summary) => Part::Summary(summary),

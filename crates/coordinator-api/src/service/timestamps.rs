@@ -79,8 +79,8 @@ async fn allocate(
     context.check_leader()?;
     let allocated = context.replica().take_timestamps(counts, deadline).await;
     let allocated = allocated
-        .map_err(|unavailable| status::unavailable(&unavailable))?
-        .map_err(|why| status::no_timestamps(&why))?;
+        .map_err(status::unavailable)?
+        .map_err(status::no_timestamps)?;
     let responses = allocated.into_iter().zip(counts);
     let responses = responses.map(|(first, count)| v1::AllocTimestampResponse {
         first: first.0,

@@ -28,7 +28,7 @@ use crate::limits::{WATCH_MESSAGE_BYTES, WATCH_MESSAGE_EVENTS};
 use crate::status;
 
 /// Less than the promised five seconds, to allow for transit time.
-const PROGRESS_EVERY: Duration = Duration::from_secs(4);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(4);
 
 pub(super) struct Watch(pub(super) ServiceContext);
 
@@ -38,9 +38,7 @@ impl v1::watch_server::Watch for Watch {
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
         let options = watch_options(request.get_ref()).map_err(status::malformed)?;
-        let watch = self
-            .begin(options)
-            .map_err(|unavailable| status::unavailable(&unavailable))?;
+        let watch = self.begin(options).map_err(status::unavailable)?;
         let messages = stream::unfold(watch, |mut watch| async move {
             let message = watch.next().await?;
             Some((Ok::<_, Status>(message), watch))
@@ -136,7 +134,7 @@ impl ChangeWatch {
             if !self.is_synced && self.watcher.is_synced() {
                 return self.synced();
             }
-            let due = self.last_sent + PROGRESS_EVERY;
+            let due = self.last_sent + PROGRESS_INTERVAL;
             let first = tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return cancelled(Cancelled::Stopped),

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
 use crate::convert::selector::{WorkerSelector, work_selector, worker_selector};
-use crate::convert::work::{describe_response, explain_response, explanation};
+use crate::convert::worker::{describe_response, explain_response, explanation};
 use crate::convert::write::Proposal;
 use crate::convert::{Malformed, page};
 use crate::session::attachments::Attachments;
@@ -49,7 +49,7 @@ impl v1::workers_server::Workers for Workers {
         let selector = worker_selector("worker", query.worker).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
         let response = describe_response(&image, find(&image, &selector)?, query.page.as_ref());
-        let mut response = response.map_err(|refusal| status::refused(&refusal))?;
+        let mut response = response.map_err(status::rejected)?;
         if let Some(info) = &mut response.worker {
             self.mark_suspect(info);
         }
@@ -78,9 +78,7 @@ impl v1::workers_server::Workers for Workers {
         let selector = work_selector("work", query.work).map_err(status::malformed)?;
         let to = worker_selector("to", query.to).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
-        let items = selector
-            .find(&image)
-            .map_err(|refusal| status::refused(&refusal))?;
+        let items = selector.find(&image).map_err(status::rejected)?;
         let to = find(&image, &to)?;
         let work = select_item(&image, &items, to).map_err(status::malformed)?;
         let moved = self.try_move(&image, work, to, deadline).await?;
@@ -88,8 +86,8 @@ impl v1::workers_server::Workers for Workers {
         let now = self.now(&image)?;
         let mut explained = explain(&image, now, &[work]);
         let mut explained = explanation(&image, explained.remove(0));
-        if !moved && let Some(objection) = explain_rejected_move(&image, now, work, to) {
-            explained.sentences.insert(0, objection);
+        if !moved && let Some(reason) = explain_rejected_move(&image, now, work, to) {
+            explained.sentences.insert(0, reason);
         }
         Ok(Response::new(v1::MoveWorkResponse {
             moved,
@@ -102,9 +100,7 @@ impl v1::workers_server::Workers for Workers {
         let selector = work_selector("work", request.into_inner().work).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
         let response = explain_response(&image, self.now(&image)?, &selector);
-        response
-            .map(Response::new)
-            .map_err(|refusal| status::refused(&refusal))
+        response.map(Response::new).map_err(status::rejected)
     }
 }
 
@@ -118,7 +114,7 @@ impl Workers {
 
     fn now(&self, image: &Image) -> Result<LogTime, Status> {
         let now = self.context.replica().planning_time(image);
-        now.map_err(|unavailable| status::unavailable(&unavailable))
+        now.map_err(status::unavailable)
     }
 
     /// Starts or stops draining a worker. Returns its id.
@@ -166,12 +162,10 @@ impl Workers {
 
 /// Resolves a worker selector. The worker may have lost its session, but must still be in the state.
 fn find(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Status> {
-    let id = selector
-        .find(image)
-        .map_err(|error| status::worker_lookup(&error))?;
+    let id = selector.find(image).map_err(status::worker_lookup)?;
     match image.worker(id) {
         Some(_) => Ok(id),
-        None => Err(status::refused(&Refusal::WorkerNotFound { id })),
+        None => Err(status::rejected(Refusal::WorkerNotFound { id })),
     }
 }
 

@@ -110,14 +110,14 @@ async fn read(
 
 async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteResult {
     let tag = request.tag;
-    let answer = match propose(&context, request).await {
-        Ok(answer) => answer,
+    let result = match propose(&context, request).await {
+        Ok(response) => response,
         Err(WriteError::Write(status)) => v1::write_response::Answer::Error(encode_status(&status)),
         Err(WriteError::Stream(status)) => return Err(status),
     };
     Ok(v1::WriteResponse {
         tag,
-        answer: Some(answer),
+        answer: Some(result),
     })
 }
 
@@ -153,19 +153,16 @@ async fn propose(
         Ok(result) => {
             let reply = result
                 .outcome
-                .map_err(|refusal| WriteError::Write(status::refused(&refusal)))?;
+                .map_err(|rejection| WriteError::Write(status::rejected(rejection)))?;
             to_response(reply).ok_or_else(|| WriteError::Write(status::sequence_reused()))
         }
-        Err(unavailable) => {
-            let status = status::unavailable(&unavailable);
-            Err(match unavailable {
-                Unavailable::OutcomeUnknown
-                | Unavailable::Overloaded { .. }
-                | Unavailable::TooLarge { .. } => WriteError::Write(status),
-                Unavailable::NotLeader { .. } | Unavailable::TimedOut | Unavailable::Stopped => {
-                    WriteError::Stream(status)
-                }
-            })
+        Err(
+            error @ (Unavailable::OutcomeUnknown
+            | Unavailable::Overloaded { .. }
+            | Unavailable::TooLarge { .. }),
+        ) => Err(WriteError::Write(status::unavailable(error))),
+        Err(error @ (Unavailable::NotLeader { .. } | Unavailable::TimedOut | Unavailable::Stopped)) => {
+            Err(WriteError::Stream(status::unavailable(error)))
         }
     }
 }

@@ -49,7 +49,7 @@ pub(crate) struct Attachments {
     pub(super) pending_updates: Arc<PendingUpdates>,
     /// A stream holds a permit while it builds an assignment message.
     pub(super) update_permits: Arc<Semaphore>,
-    began: Instant,
+    started: Instant,
     /// Tracks the tasks that check broken streams. The server joins them.
     tasks: TaskTracker,
 }
@@ -78,32 +78,23 @@ pub(crate) struct Attachment {
     pub(crate) session_ended: CancellationToken,
 }
 
-impl Default for Attachments {
-    fn default() -> Self {
-        Self {
-            state: Mutex::default(),
-            pending_updates: Arc::default(),
-            update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
-            began: Instant::now(),
-            tasks: TaskTracker::new(),
-        }
-    }
-}
-
 impl Attachments {
     /// Checks of broken streams are spawned on `tasks`.
     pub(crate) fn new(tasks: TaskTracker) -> Self {
         Self {
+            state: Mutex::default(),
+            pending_updates: Arc::default(),
+            update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
+            started: Instant::now(),
             tasks,
-            ..Self::default()
         }
     }
 
     /// Waits for the next keepalive batch.
     pub(super) async fn next_keepalive_batch(&self) {
-        let batches = self.began.elapsed().as_millis() / KEEPALIVE_BATCH_INTERVAL.as_millis();
+        let batches = self.started.elapsed().as_millis() / KEEPALIVE_BATCH_INTERVAL.as_millis();
         let batches = u32::try_from(batches).unwrap_or(u32::MAX);
-        sleep_until(self.began + KEEPALIVE_BATCH_INTERVAL.saturating_mul(batches.saturating_add(1))).await;
+        sleep_until(self.started + KEEPALIVE_BATCH_INTERVAL.saturating_mul(batches.saturating_add(1))).await;
     }
 
     /// Attaches a session to a stream, replacing its previous stream.
@@ -148,13 +139,12 @@ impl Attachments {
     /// session is in the state before it is attached, so one that is missing from the image has ended, and is
     /// not just new.
     fn end_dead_sessions(&self, image: impl FnOnce() -> Option<Image>) {
-        let streams = self
+        let streams: Vec<_> = self
             .lock()
             .streams
             .iter()
             .map(|(id, stream)| (*id, stream.epoch, stream.session_ended.clone()))
             .collect();
-        let streams: Vec<(LeaseId, Epoch, CancellationToken)> = streams;
         let Some(image) = image() else {
             return;
         };
@@ -166,14 +156,11 @@ impl Attachments {
     }
 
     /// Watches the state for ended sessions and changed assignments, until `stop` is cancelled.
-    pub(crate) async fn follow(self: Arc<Self>, replica: Replica, stop: CancellationToken) {
-        tokio::select! {
-            () = self.follow_forever(&replica) => {}
-            () = stop.cancelled() => {}
-        }
+    pub(crate) async fn watch_state(self: Arc<Self>, replica: Replica, stop: CancellationToken) {
+        stop.run_until_cancelled(self.watch_state_forever(&replica)).await;
     }
 
-    async fn follow_forever(&self, replica: &Replica) {
+    async fn watch_state_forever(&self, replica: &Replica) {
         if replica.waiting().wait_for(String::is_empty).await.is_err() {
             return;
         }
@@ -188,7 +175,7 @@ impl Attachments {
             };
             let (now, history) = (image_now.revision(), recent_history(&image_now).await);
             self.pending_updates.begin(image_now, now, history);
-            // Catch sessions that ended before the watch began.
+            // Catch sessions that ended before the watch started.
             self.end_dead_sessions(image);
             loop {
                 match self.process_changes(&mut watcher, image).await {
@@ -212,9 +199,9 @@ impl Attachments {
         let mut updates = Vec::new();
         loop {
             for change in &set.changes {
-                ended_session(change)
-                    .into_iter()
-                    .for_each(|session| self.end(session));
+                if let Some(session) = ended_session(change) {
+                    self.end(session);
+                }
                 let affected = image.work_news(change).into_iter();
                 updates.extend(affected.map(|(worker, update)| (set.revision, worker, update)));
             }
@@ -345,7 +332,7 @@ mod tests {
 
     #[test]
     fn old_stream_does_not_detach_a_reattached_session() {
-        let attachments = Arc::new(Attachments::default());
+        let attachments = Arc::new(Attachments::new(TaskTracker::new()));
         let old = attachments.attach(S, Epoch(1));
         let new = attachments.attach(S, Epoch(1));
         assert!(!old.detach(), "it is on the new stream");
@@ -358,14 +345,14 @@ mod tests {
 
     #[test]
     fn dropping_an_attachment_detaches_it() {
-        let attachments = Arc::new(Attachments::default());
+        let attachments = Arc::new(Attachments::new(TaskTracker::new()));
         drop(attachments.attach(S, Epoch(1)));
         assert!(attachments.lock().streams.is_empty());
     }
 
     #[test]
     fn ending_a_session_cancels_only_its_own_stream() {
-        let attachments = Arc::new(Attachments::default());
+        let attachments = Arc::new(Attachments::new(TaskTracker::new()));
         let (one, other) = (
             attachments.attach(S, Epoch(1)),
             attachments.attach(LeaseId(8), Epoch(2)),

@@ -164,7 +164,7 @@ impl Notifier {
         let defer_release = |image: &Image, assignment: &Assignment| {
             deferred.defer_release(subscription, image, until, assignment)
         };
-        let mut message = update.next(&subscription.ended(), defer_release);
+        let mut message = update.next(&subscription.finished(), defer_release);
         if !update.is_finished() {
             *batch = Some(update);
             return Some(message);

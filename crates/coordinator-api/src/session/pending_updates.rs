@@ -20,7 +20,7 @@ const BACKLOG_MAX: usize = 4_096;
 /// that resumes from an earlier revision gets the full state.
 const TRACKED_WORKERS_MAX: usize = 131_072;
 /// Roughly how long an applied change takes to be recorded here.
-const LAG: Duration = Duration::from_millis(1);
+const RECORD_DELAY: Duration = Duration::from_millis(1);
 
 /// The unsent changes of all subscribed workers.
 #[derive(Debug, Default)]
@@ -74,8 +74,8 @@ struct WorkerBacklog {
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
     needs_message: bool,
-    /// Work items that the worker has reported as ended since the current update was taken.
-    ended: BTreeSet<Work>,
+    /// Work items that the worker has reported as released, failed or built since the current update was taken.
+    finished: BTreeSet<Work>,
     view_progress: ViewProgress,
 }
 
@@ -233,7 +233,7 @@ impl PendingUpdates {
             changes: BTreeSet::new(),
             // Even a worker that is up to date gets a message that confirms it.
             needs_message: true,
-            ended: BTreeSet::new(),
+            finished: BTreeSet::new(),
             view_progress: ViewProgress {
                 acknowledged: if full_state { Revision(0) } else { known_revision },
                 ..ViewProgress::default()
@@ -254,7 +254,10 @@ impl Subscription {
         self.worker
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut WorkerBacklog, &TrackedRevisions) -> Option<T>) -> Option<T> {
+    fn with_backlog<T>(
+        &self,
+        act: impl FnOnce(&mut WorkerBacklog, &TrackedRevisions) -> Option<T>,
+    ) -> Option<T> {
         let mut state = self.updates.lock();
         let State {
             tracked,
@@ -271,9 +274,9 @@ impl Subscription {
             backlog.has_changes().then_some(tracked.until >= backlog.from)
         };
         loop {
-            match self.with(is_ready) {
+            match self.with_backlog(is_ready) {
                 Some(true) => return,
-                Some(false) => sleep(LAG).await,
+                Some(false) => sleep(RECORD_DELAY).await,
                 None => self.wake.notified().await,
             }
         }
@@ -281,12 +284,12 @@ impl Subscription {
 
     /// Takes the pending update. Call [`Self::mark_sent`] once all of it has been sent.
     pub(crate) fn take(&self) -> Option<Update> {
-        self.with(|backlog, tracked| {
+        self.with_backlog(|backlog, tracked| {
             if !backlog.has_changes() || tracked.until < backlog.from {
                 return None;
             }
             (backlog.needs_message, backlog.view_progress.is_sending) = (false, true);
-            backlog.ended.clear();
+            backlog.finished.clear();
             Some(Update {
                 full_state: std::mem::take(&mut backlog.full_state),
                 changes: std::mem::take(&mut backlog.changes),
@@ -298,7 +301,7 @@ impl Subscription {
 
     /// Records that the update has been sent. `view` is its revision, if it included shard views.
     pub(crate) fn mark_sent(&self, view: Option<Revision>) {
-        self.with(|backlog, _| {
+        self.with_backlog(|backlog, _| {
             backlog.view_progress.is_sending = false;
             backlog.view_progress.sent = view.unwrap_or(backlog.view_progress.sent);
             Some(())
@@ -307,7 +310,7 @@ impl Subscription {
 
     /// Records that the worker has applied the shard views at this revision.
     pub(crate) fn acknowledge_view(&self, view: Revision) {
-        self.with(|backlog, _| {
+        self.with_backlog(|backlog, _| {
             let view_progress = &mut backlog.view_progress;
             view_progress.acknowledged = view_progress.acknowledged.max(view.min(view_progress.sent));
             Some(())
@@ -333,19 +336,19 @@ impl Subscription {
 
     /// Sends the state of these work items again, changed or not, from a revision no older than `from`.
     pub(crate) fn resend(&self, items: impl IntoIterator<Item = Work>, from: Revision) {
-        self.with(|backlog, _| {
+        self.with_backlog(|backlog, _| {
             backlog.from = backlog.from.max(from);
             for work in items {
-                backlog.ended.insert(work);
+                backlog.finished.insert(work);
                 backlog.add(WorkNews::Work(work));
             }
             Some(())
         });
     }
 
-    /// Work items to omit from the update that was taken last, because the worker has ended them since.
-    pub(crate) fn ended(&self) -> BTreeSet<Work> {
-        self.with(|backlog, _| Some(backlog.ended.clone()))
+    /// Work items to omit from the update that was taken last, because the worker has finished them since.
+    pub(crate) fn finished(&self) -> BTreeSet<Work> {
+        self.with_backlog(|backlog, _| Some(backlog.finished.clone()))
             .unwrap_or_default()
     }
 }

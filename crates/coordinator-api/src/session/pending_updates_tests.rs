@@ -63,7 +63,7 @@ fn only_a_worker_that_missed_changes_gets_the_full_state() {
     let nothing = Some((Some(vec![]), 30));
     let cases = [
         ("a new session", 0, full.clone()),
-        ("before tracking began", 9, full.clone()),
+        ("before tracking started", 9, full.clone()),
         ("before its last change", 19, full),
         ("after it", 20, nothing.clone()),
         ("ahead of this replica", 31, nothing),

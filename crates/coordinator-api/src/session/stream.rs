@@ -141,29 +141,26 @@ impl AttachStream {
         let first = timeout(FIRST_REQUEST_TIMEOUT, self.requests.message());
         let first = tokio::select! {
             first = first => first,
-            () = self.context.stopping().cancelled() => return Next::Fail(status::stopping(&self.context.leadership())),
+            () = self.context.stopping().cancelled() => {
+                return Next::Fail(status::stopping(&self.context.leadership()));
+            }
         };
         let open = match first {
             Ok(Ok(Some(v1::AttachRequest {
                 kind: Some(RequestKind::Open(open)),
             }))) => open,
-            Ok(Ok(Some(_))) => {
-                return Next::Fail(status::malformed(Malformed::new(
-                    "open",
-                    "must be the first request",
-                )));
-            }
-            Ok(Ok(None)) => return Next::Fail(status::malformed(Malformed::missing("open"))),
+            Ok(Ok(Some(_))) => return malformed(Malformed::new("open", "must be the first request")),
+            Ok(Ok(None)) => return malformed(Malformed::missing("open")),
             Ok(Err(broken)) => return unreadable(&broken),
             Err(_) => {
                 let why = format!("was not received within {FIRST_REQUEST_TIMEOUT:?}");
-                return Next::Fail(status::malformed(Malformed::new("open", why)));
+                return malformed(Malformed::new("open", why));
             }
         };
         let known_revision = open.takes_work.map(|takes| Revision(takes.revision));
         let request = match open_request(open) {
             Ok(request) => request,
-            Err(malformed) => return Next::Fail(status::malformed(malformed.under("open"))),
+            Err(error) => return malformed(error.under("open")),
         };
         if let Err(redirect) = self.context.check_leader() {
             return Next::Fail(redirect);
@@ -179,12 +176,12 @@ impl AttachStream {
 
     async fn grant(&self, request: OpenRequest) -> Result<(Grant, bool), Next> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let fail = |unavailable: Unavailable| Next::Fail(status::unavailable(&unavailable));
+        let fail = |error| Next::Fail(status::unavailable(error));
         match request {
             OpenRequest::New { worker, ttl_ms } => {
                 let sessions = self.context.replica().sessions().map_err(fail)?;
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
-                let grant = granted.map_err(|refusal| Next::Fail(status::refused(&refusal)))?;
+                let grant = granted.map_err(|rejection| Next::Fail(status::rejected(rejection)))?;
                 Ok((grant, false))
             }
             OpenRequest::Resume { session, epoch } => {
@@ -267,66 +264,50 @@ impl AttachStream {
             Wakeup::Request(request) => request,
             Wakeup::Update(_permit) => return self.send_update(),
         };
-        let is_close = match request {
-            Ok(Some(v1::AttachRequest {
-                kind: Some(RequestKind::KeepAlive(_)),
-            })) => false,
-            Ok(Some(v1::AttachRequest {
-                kind: Some(RequestKind::Close(_)),
-            })) => true,
-            Ok(Some(v1::AttachRequest {
-                kind: Some(RequestKind::Report(report)),
-            })) => {
-                return self
-                    .unless_interrupted(session_ended, self.report(session, epoch, report))
-                    .await;
-            }
-            Ok(Some(v1::AttachRequest {
-                kind: Some(RequestKind::Drain(drain)),
-            })) => {
-                return self
-                    .unless_interrupted(session_ended, self.drain(drain.draining))
-                    .await;
-            }
-            Ok(Some(v1::AttachRequest {
-                kind: Some(RequestKind::Seen(seen)),
-            })) => return self.acknowledge_view(seen.view),
-            Ok(Some(v1::AttachRequest {
-                kind: Some(RequestKind::Open(_)),
-            })) => {
-                let malformed = Malformed::new(
-                    "open",
-                    "was already sent; open another stream for another session",
-                );
-                return Next::Fail(status::malformed(malformed));
-            }
-            Ok(Some(v1::AttachRequest { kind: None })) => {
-                return Next::Fail(status::malformed(Malformed::missing("kind")));
-            }
+        let request = match request {
+            Ok(Some(request)) => request,
             Ok(None) => return Next::Broken,
             Err(broken) => return unreadable(&broken),
         };
-        if is_close {
+        match request.kind {
+            Some(RequestKind::KeepAlive(_)) => {
+                self.unless_interrupted(session_ended, self.keep_alive(session, epoch))
+                    .await
+            }
+            Some(RequestKind::Report(report)) => {
+                self.unless_interrupted(session_ended, self.report(session, epoch, report))
+                    .await
+            }
+            Some(RequestKind::Drain(drain)) => {
+                self.unless_interrupted(session_ended, self.drain(drain.draining))
+                    .await
+            }
+            Some(RequestKind::Seen(seen)) => self.acknowledge_view(seen.view),
             // The close itself ends the session, so do not watch `session_ended` here: it would look like
             // fencing.
-            return tokio::select! {
+            Some(RequestKind::Close(_)) => tokio::select! {
                 next = self.close(session, epoch) => next,
                 hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
                 () = self.context.stopping().cancelled() => Next::Last(self.stopping()),
-            };
-        }
-        let renewing = async {
-            self.attachments.next_keepalive_batch().await;
-            match self.renew(session, epoch, None).await {
-                Ok(Ok(grant)) => Next::Send(ResponseKind::KeptAlive(v1::KeptAlive {
-                    ttl_ms: millis(grant.ttl),
-                    resume_within_ms: millis(grant.resume_within),
-                })),
-                Ok(Err(_)) => Next::Last(closed(Why::Fenced)),
-                Err(_) => Next::Last(self.stopping()),
+            },
+            Some(RequestKind::Open(_)) => {
+                let why = "was already sent; open another stream for another session";
+                malformed(Malformed::new("open", why))
             }
-        };
-        self.unless_interrupted(session_ended, renewing).await
+            None => malformed(Malformed::missing("kind")),
+        }
+    }
+
+    async fn keep_alive(&self, session: LeaseId, epoch: Epoch) -> Next {
+        self.attachments.next_keepalive_batch().await;
+        match self.renew(session, epoch, None).await {
+            Ok(Ok(grant)) => Next::Send(ResponseKind::KeptAlive(v1::KeptAlive {
+                ttl_ms: millis(grant.ttl),
+                resume_within_ms: millis(grant.resume_within),
+            })),
+            Ok(Err(_)) => Next::Last(closed(Why::Fenced)),
+            Err(_) => Next::Last(self.stopping()),
+        }
     }
 
     /// Runs `next`, unless the session ends, another replica leads or the server stops first.
@@ -376,9 +357,8 @@ impl AttachStream {
                 ..
             }) => Ok(notifier),
             _ => {
-                let malformed =
-                    Malformed::new(field, "was sent on a stream that was opened without `takes_work`");
-                Err(Next::Fail(status::malformed(malformed)))
+                let why = "was sent on a stream that was opened without `takes_work`";
+                Err(malformed(Malformed::new(field, why)))
             }
         }
     }
@@ -391,12 +371,12 @@ impl AttachStream {
         };
         let reports = match assignment::reports(report.reports) {
             Ok(reports) => reports,
-            Err(malformed) => return Next::Fail(status::malformed(malformed.under("report"))),
+            Err(error) => return malformed(error.under("report")),
         };
-        let ends = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
-        let ended: Vec<_> = reports
+        let finishes = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
+        let finished: Vec<_> = reports
             .iter()
-            .filter(|report| ends(&report.said))
+            .filter(|report| finishes(&report.said))
             .map(|report| report.work)
             .collect();
         let command = WorkCommand::Report {
@@ -409,13 +389,13 @@ impl AttachStream {
                 // The worker ignores updates to these items until its report is acknowledged, so send them
                 // again.
                 if let Ok(stale) = self.context.replica().read_stale() {
-                    notifier.resend(ended, stale.image.revision());
+                    notifier.resend(finished, stale.image.revision());
                 }
                 let number = report.number;
                 Next::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
             }
             Ok(Err(Refusal::SessionFenced { .. })) => Next::Last(closed(Why::Fenced)),
-            Ok(Err(refusal)) => Next::Fail(status::refused(&refusal)),
+            Ok(Err(rejection)) => Next::Fail(status::rejected(rejection)),
             Ok(Ok(_)) => Next::Wait,
             Err(next) => next,
         }
@@ -455,7 +435,7 @@ impl AttachStream {
                 }
                 Err(Unavailable::Stopped) => return Err(Next::Last(self.stopping())),
                 Err(unavailable @ Unavailable::TooLarge { .. }) => {
-                    return Err(Next::Fail(status::unavailable(&unavailable)));
+                    return Err(Next::Fail(status::unavailable(unavailable)));
                 }
                 Err(_) => sleep(RETRY_DELAY).await,
             }
@@ -482,7 +462,7 @@ impl AttachStream {
             };
             let is_late = until.is_some_and(|until| Instant::now() + RETRY_DELAY >= until);
             if is_late || unavailable == Unavailable::Stopped {
-                return Err(status::unavailable(&unavailable));
+                return Err(status::unavailable(unavailable));
             }
             sleep(RETRY_DELAY).await;
         }
@@ -557,6 +537,10 @@ fn leader_changed(leader: Option<v1::LeaderHint>) -> v1::SessionClosed {
         why: Why::LeaderChanged.into(),
         leader,
     }
+}
+
+fn malformed(error: Malformed) -> Next {
+    Next::Fail(status::malformed(error))
 }
 
 fn unreadable(broken: &Status) -> Next {

@@ -10,7 +10,7 @@ use quorate_replica::machine::{Assignment, Image, SegmentId, Work, WorkKind, Wor
 use quorate_types::Revision;
 
 use super::pending_updates::Update;
-use crate::convert::{assignment, shard};
+use crate::convert::{assignment, shard_view};
 
 /// The maximum number of work items in one message.
 const ITEMS_PER_MESSAGE: usize = 256;
@@ -30,7 +30,7 @@ pub(super) struct UpdateBatch {
     /// Incremental changes to views, in reverse order.
     changes: Vec<WorkNews>,
     /// A cache of the nodes referenced so far. Most shards use the same nodes.
-    nodes: shard::Nodes,
+    nodes: shard_view::NodeCache,
     has_views: bool,
 }
 
@@ -63,7 +63,7 @@ impl UpdateBatch {
             },
             shards: Vec::new(),
             changes,
-            nodes: shard::Nodes::new(),
+            nodes: shard_view::NodeCache::new(),
             has_views: false,
         }
     }
@@ -83,11 +83,11 @@ impl UpdateBatch {
         self.has_views
     }
 
-    /// Builds the next message. Omits the items in `ended`, and withholds a release if `defer_release`
+    /// Builds the next message. Omits the items in `finished`, and withholds a release if `defer_release`
     /// returns true.
     pub(super) fn next(
         &mut self,
-        ended: &BTreeSet<Work>,
+        finished: &BTreeSet<Work>,
         defer_release: impl FnMut(&Image, &Assignment) -> bool,
     ) -> v1::Assignments {
         let draining = self
@@ -98,7 +98,7 @@ impl UpdateBatch {
             draining,
             ..Default::default()
         };
-        self.add_assignments(&mut message, ended, defer_release);
+        self.add_assignments(&mut message, finished, defer_release);
         if matches!(&self.items, WorkItems::Changed(items) if items.is_empty()) {
             let mut capacity = SEGMENTS_PER_MESSAGE;
             while capacity > 0 && self.add_view(&mut message, &mut capacity).is_some() {}
@@ -110,7 +110,7 @@ impl UpdateBatch {
     fn add_assignments(
         &mut self,
         message: &mut v1::Assignments,
-        ended: &BTreeSet<Work>,
+        finished: &BTreeSet<Work>,
         mut defer_release: impl FnMut(&Image, &Assignment) -> bool,
     ) {
         let image = &self.image;
@@ -120,7 +120,7 @@ impl UpdateBatch {
                 let mut remaining = image.assignments_after(self.worker, *after);
                 for mut assigned in remaining.by_ref().take(ITEMS_PER_MESSAGE) {
                     *after = Some(assigned.work);
-                    if ended.contains(&assigned.work) {
+                    if finished.contains(&assigned.work) {
                         continue;
                     }
                     // A worker drops whatever a full list omits, so list a deferred release as a normal
@@ -139,7 +139,7 @@ impl UpdateBatch {
                     .rev()
                 {
                     match image.assignment(self.worker, work) {
-                        Some(assigned) if ended.contains(&work) || defer_release(image, &assigned) => {}
+                        Some(assigned) if finished.contains(&work) || defer_release(image, &assigned) => {}
                         Some(assigned) => Self::add_assignment(image, &assigned, message, &mut self.shards),
                         None => message.gone.push(assignment::work(work)),
                     }
@@ -164,7 +164,7 @@ impl UpdateBatch {
     fn add_view(&mut self, message: &mut v1::Assignments, capacity: &mut usize) -> Option<()> {
         let image = &self.image;
         if let Some((shard_work, after)) = self.shards.last_mut() {
-            let mut view = shard::View::new(image, *shard_work, &mut self.nodes);
+            let mut view = shard_view::ViewBuilder::new(image, *shard_work, &mut self.nodes);
             if after.is_none() {
                 view.begin();
             }
@@ -182,7 +182,7 @@ impl UpdateBatch {
             return Some(());
         }
         let shard_work = shard_of(self.changes.last()?)?;
-        let mut view = shard::View::new(image, shard_work, &mut self.nodes);
+        let mut view = shard_view::ViewBuilder::new(image, shard_work, &mut self.nodes);
         while *capacity > 0
             && let Some(change) = self.changes.pop_if(|change| shard_of(change) == Some(shard_work))
         {

@@ -145,7 +145,7 @@ pub(super) mod example {
 
     pub(in crate::console) type Reports = BTreeMap<u64, Result<Report, NoReport>>;
 
-    pub(in crate::console) fn at(reports: &mut Reports, node: u64) -> &mut Report {
+    pub(in crate::console) fn report_of(reports: &mut Reports, node: u64) -> &mut Report {
         reports.get_mut(&node).unwrap().as_mut().unwrap()
     }
 

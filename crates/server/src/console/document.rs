@@ -18,7 +18,7 @@ pub(super) fn build(
     hides_names: bool,
 ) -> Value {
     let (cluster, image) = (&collected.cluster, image.as_ref());
-    let leader = cluster.in_power();
+    let leader = cluster.leader_with_majority();
     let leaders_report = leader.and_then(|leader| collected.report(leader));
     let suspects = leaders_report.map(|report| report.suspect_sessions.as_slice());
     let alarms = image.map(Image::kv_alarms).unwrap_or_default();
@@ -36,7 +36,7 @@ pub(super) fn build(
         "working_voters": cluster.working_voters(),
         "majority": cluster.majority(),
         "names_hidden": hides_names,
-        "warnings": warnings::of(collected, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
+        "warnings": warnings::all(collected, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
         "members": members,
         "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),
@@ -101,7 +101,7 @@ fn lag(collected: &ClusterReports, replica: &MemberStatus) -> Option<u64> {
     let unapplied = own.map_or(0, |own| own.committed_index.saturating_sub(own.applied_index));
     // Prefer the leader's view, because it reads both indexes at the same instant. The skew between two
     // separate reports exceeds the lag of a healthy follower.
-    let by_leader = collected.cluster.leading().and_then(|leader| {
+    let by_leader = collected.cluster.claimed_leader().and_then(|leader| {
         let status = &collected.report(leader)?.status;
         if leader.member.node_id == replica.member.node_id {
             return Some(0);
@@ -167,7 +167,7 @@ fn short_enum_name(enum_value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::collect::example::{Reports, at, collected};
+    use super::super::collect::example::{Reports, collected, report_of};
     use super::*;
 
     fn document(change: impl FnOnce(&mut Reports)) -> Value {
@@ -204,8 +204,8 @@ mod tests {
     fn the_leader_knows_the_lag_of_an_unreachable_member() {
         let document = document(|reports| {
             reports.insert(3, Err(NoReport::Unreachable("no".to_owned())));
-            at(reports, 2).status.peers[1].matched_index = 2;
-            at(reports, 1).status.applied_index = 6;
+            report_of(reports, 2).status.peers[1].matched_index = 2;
+            report_of(reports, 1).status.applied_index = 6;
         });
         assert_eq!(column(&document, "lag"), json!([3, 0, 7]));
         assert_eq!(column(&document, "role"), json!(["follower", "leader", null]));

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::status_message::{leader_change, millis};
 
-pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(2);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Ten minutes.
 const SAMPLES_MAX: usize = 300;
 const LEADER_CHANGES_MAX: usize = 32;
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_sample_covers_only_its_own_interval() {
         let (start, mut history) = (Instant::now(), History::default());
-        let at = |ticks: u32| start + SAMPLE_EVERY * ticks;
+        let at = |ticks: u32| start + SAMPLE_INTERVAL * ticks;
         history.sample(counters(at(0), &[(100_000, 50)], 10, true));
         history.sample(counters(at(1), &[(100_000, 50), (900, 8)], 16, true));
         history.sample(counters(at(2), &[(100_000, 50), (900, 8)], 99, false));

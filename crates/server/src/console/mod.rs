@@ -22,10 +22,10 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::environment::{Environment, HasSessionStream};
-use crate::limits::{CONSOLE_REFRESH_EVERY, CONSOLE_VIEWERS_MAX};
+use crate::limits::{CONSOLE_REFRESH_INTERVAL, CONSOLE_VIEWERS_MAX};
 use crate::metrics::MeteredRoutes;
 use collect::Collector;
-use history::{Counters, Durations, SAMPLE_EVERY};
+use history::{Counters, Durations, SAMPLE_INTERVAL};
 use report::Reporter;
 
 /// The capacity of the queue of peers' report requests; further ones are rejected. Each peer has at most one
@@ -96,7 +96,7 @@ impl Console {
 }
 
 async fn sample(sources: &Sources, reporter: &Reporter<'_>) {
-    let mut ticks = interval(SAMPLE_EVERY);
+    let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -143,7 +143,7 @@ async fn refresh(
     let mut collector = Collector::default();
     loop {
         wanted.notified().await;
-        let next = Instant::now() + CONSOLE_REFRESH_EVERY;
+        let next = Instant::now() + CONSOLE_REFRESH_INTERVAL;
         let collected = collector.collect(reporter).await;
         let image = sources.replica.stale_image().ok();
         let now_ms = sources.environment.clock.unix_ms();

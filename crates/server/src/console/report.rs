@@ -52,7 +52,9 @@ impl Reporter<'_> {
             .stale_image()
             .ok()
             .filter(|_| status.leadership.is_me);
-        let sessions = image.map(|image| workers::listed(&image)).unwrap_or_default();
+        let sessions = image
+            .map(|image| workers::listed_sessions(&image))
+            .unwrap_or_default();
         let suspects = sessions
             .iter()
             .filter(|session| !(self.has_session_stream)(session.id.0));

@@ -58,7 +58,7 @@ impl Warnings {
 }
 
 /// Returns all warnings, the most severe first.
-pub(super) fn of(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
+pub(super) fn all(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
     let mut warnings = Warnings::default();
     leadership(&mut warnings, collected, now_ms);
     for replica in &collected.cluster.replicas {
@@ -85,7 +85,7 @@ fn leadership(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64) 
     let cluster = &collected.cluster;
     let voters = cluster.voters().count();
     // Without voters this replica has not joined yet, which its own warning explains.
-    if voters > 0 && cluster.in_power().is_none() {
+    if voters > 0 && cluster.leader_with_majority().is_none() {
         let advice = if cluster.working_voters() < cluster.majority() {
             "If they are running, this replica is cut off from them: open the console of another one. If they are \
              lost for good, see `quorate recover --help`."
@@ -127,10 +127,11 @@ fn unreachable(warnings: &mut Warnings, collected: &ClusterReports, replica: &Me
     let (name, address) = (replica.name(), &replica.member.peer_address);
     let mut action = format!("Start it, or check the network to {address}.");
     // Both remedies need a leader.
-    if collected.cluster.in_power().is_some() {
-        action += &match replica.member.voter {
-            true => " If its data is lost, start it with an empty directory, and it rejoins.".to_owned(),
-            false => format!(" If it is no longer needed, run `quorate member remove {name}`."),
+    if collected.cluster.leader_with_majority().is_some() {
+        action += &if replica.member.voter {
+            " If its data is lost, start it with an empty directory, and it rejoins.".to_owned()
+        } else {
+            format!(" If it is no longer needed, run `quorate member remove {name}`.")
         };
     }
     warnings.add(
@@ -163,7 +164,7 @@ fn member(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberS
             format!("Once it has caught up, run `quorate member promote {name}`. Keep the number of voters odd."),
         ),
         // Without a leader no replica is ready, and one warning is enough.
-        _ if collected.cluster.in_power().is_some() => warnings.add(
+        _ if collected.cluster.leader_with_majority().is_some() => warnings.add(
             Severity::Warning,
             format!("Replica {name} is not ready: {reason}"),
             "This is normal while it starts or stops. If it lasts, check its disk and its network to the leader.",
@@ -286,7 +287,7 @@ fn capitalized(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::collect::example::{Reports, at, collected};
+    use super::super::collect::example::{Reports, collected, report_of};
     use super::*;
 
     fn lines(collected: &ClusterReports, alarms: &[KvAlarm]) -> Vec<String> {
@@ -296,7 +297,7 @@ mod tests {
                 warning.severity, warning.problem, warning.action
             )
         };
-        of(collected, alarms, 10_000_000).iter().map(line).collect()
+        all(collected, alarms, 10_000_000).iter().map(line).collect()
     }
 
     fn take_down(reports: &mut Reports, node: u64) {
@@ -329,7 +330,7 @@ mod tests {
                 |reports| {
                     take_down(reports, 2);
                     take_down(reports, 3);
-                    at(reports, 1).not_ready_because = Some("no leader is known".to_owned());
+                    report_of(reports, 1).not_ready_because = Some("no leader is known".to_owned());
                 },
                 &[
                     "fail -> 1 of 3 voters are responding, and 2 are needed",
@@ -338,44 +339,44 @@ mod tests {
                 ],
             ),
             (
-                |reports| at(reports, 3).not_ready_because = Some("9 entries behind".to_owned()),
+                |reports| report_of(reports, 3).not_ready_because = Some("9 entries behind".to_owned()),
                 &["Warning: Replica c is not ready: 9 entries behind"],
             ),
             (
                 |reports| {
-                    at(reports, 3).status.set_role(v1::Role::Learner);
-                    at(reports, 3).not_ready_because = Some("a learner".to_owned());
+                    report_of(reports, 3).status.set_role(v1::Role::Learner);
+                    report_of(reports, 3).not_ready_because = Some("a learner".to_owned());
                 },
                 &["`quorate member promote c`"],
             ),
             (
                 |reports| {
-                    at(reports, 3).status.set_role(v1::Role::Stopped);
-                    at(reports, 3).not_ready_because = Some("stopped by a fault".to_owned());
+                    report_of(reports, 3).status.set_role(v1::Role::Stopped);
+                    report_of(reports, 3).not_ready_because = Some("stopped by a fault".to_owned());
                 },
                 &["Critical: Replica c is not running: stopped by a fault"],
             ),
             (
-                |reports| at(reports, 1).status.peers[1].linked = false,
+                |reports| report_of(reports, 1).status.peers[1].linked = false,
                 &["a has no liveness link to c -> Check that it can connect to 10.0.0.3:2382"],
             ),
             (
-                |reports| at(reports, 3).status.state_digest = vec![7; 16],
+                |reports| report_of(reports, 3).status.state_digest = vec![7; 16],
                 &["Critical: The states of a, b, c differ at log index 9"],
             ),
-            (|reports| at(reports, 2).kv_bytes = 79, &[]),
+            (|reports| report_of(reports, 2).kv_bytes = 79, &[]),
             (
-                |reports| at(reports, 2).kv_bytes = 80,
+                |reports| report_of(reports, 2).kv_bytes = 80,
                 &["Warning: Keys and their history use 80% of the quota of replica b"],
             ),
             (
-                |reports| at(reports, 2).kv_bytes = 100,
+                |reports| report_of(reports, 2).kv_bytes = 100,
                 &["Critical: Keys and their history have reached the quota of replica b"],
             ),
             (
                 |reports| {
                     (1..=2).for_each(|node| {
-                        at(reports, node).status.warnings = vec!["it is slow; fix it".to_owned()]
+                        report_of(reports, node).status.warnings = vec!["it is slow; fix it".to_owned()]
                     })
                 },
                 &["Warning: On a, b: it is slow -> Fix it."],

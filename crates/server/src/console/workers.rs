@@ -16,7 +16,7 @@ const COLLECTIONS_MAX: usize = 3;
 const UNASSIGNED_MAX: usize = 1_000;
 
 /// The sessions that the table shows, by kind and name.
-pub(super) fn listed(image: &Image) -> Vec<Session> {
+pub(super) fn listed_sessions(image: &Image) -> Vec<Session> {
     let page = PageRequest {
         rows: WORKERS_MAX,
         token: String::new(),
@@ -31,7 +31,7 @@ pub(super) fn listed(image: &Image) -> Vec<Session> {
 pub(super) fn table(image: &Image, suspects: Option<&[u64]>, hides_names: bool) -> Value {
     let mut names = BTreeMap::new();
     let mut rows = Vec::new();
-    for session in listed(image) {
+    for session in listed_sessions(image) {
         let state = image.worker(session.worker_id());
         let loads = state.iter().flat_map(|state| &state.loads);
         let holds = loads.map(|load| json!({ "kind": load.kind.to_string(), "count": load.count }));

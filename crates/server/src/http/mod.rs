@@ -4,9 +4,9 @@
 //! them, and the lifetime of connections.
 
 mod console;
-mod etcd;
+mod etcd_probes;
 mod gateway;
-mod json;
+mod status_json;
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::console::Console;
 use crate::environment::Environment;
-use crate::limits::{HTTP_CONNECTION_LIFE_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_TIMEOUT};
+use crate::limits::{HTTP_CONNECTION_AGE_MAX, HTTP_HEADER_BYTES_MAX, HTTP_HEADER_TIMEOUT};
 use crate::metrics::{self, Format, MeteredRoutes};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -39,7 +39,7 @@ pub(crate) struct Routers {
     pub(crate) http_port: Router,
 }
 
-struct Shared {
+struct HandlerState {
     replica: Replica,
     routes: MeteredRoutes,
     environment: Arc<Environment>,
@@ -52,7 +52,7 @@ pub(crate) fn routers(
     console: Console,
 ) -> Routers {
     let gateway = gateway::router(routes.clone(), environment.etcd_message_bytes_max);
-    let shared = Shared {
+    let state = HandlerState {
         replica: replica.clone(),
         routes,
         environment,
@@ -61,7 +61,7 @@ pub(crate) fn routers(
         .route("/version", get(version))
         .route("/health", get(health))
         .route("/metrics", get(metrics_page))
-        .with_state(Arc::new(shared));
+        .with_state(Arc::new(state));
     let client_port: Router = Router::new()
         .route("/livez", get(probe))
         .route("/livez/{check}", get(probe))
@@ -74,7 +74,7 @@ pub(crate) fn routers(
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/readyz/{check}", get(probe))
-        .route("/status.json", get(status_json))
+        .route("/status.json", get(status_page))
         .with_state(replica);
     let client_port = client_port.merge(both.clone()).merge(gateway);
     Routers {
@@ -91,15 +91,15 @@ pub(crate) async fn serve(stream: Stream, router: Router, abort: CancellationTok
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
-        .header_read_timeout(HTTP_HEAD_TIMEOUT)
-        .max_buf_size(HTTP_HEAD_BYTES_MAX)
+        .header_read_timeout(HTTP_HEADER_TIMEOUT)
+        .max_buf_size(HTTP_HEADER_BYTES_MAX)
         .auto_date_header(false);
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
     tokio::select! {
         served = connection => if let Err(error) = served {
             tracing::debug!(%error, "a connection to the HTTP port broke");
         },
-        () = sleep(HTTP_CONNECTION_LIFE_MAX) => {}
+        () = sleep(HTTP_CONNECTION_AGE_MAX) => {}
         () = abort.cancelled() => {}
     }
 }
@@ -110,9 +110,10 @@ fn respond(code: StatusCode, content_type: &'static str, body: String) -> Respon
 }
 
 async fn livez(replica: State<Replica>, uri: Uri) -> Response {
-    match etcd::has_probe_parameters(&uri) {
-        true => probe(replica, uri).await,
-        false => healthz(replica).await,
+    if etcd_probes::has_probe_parameters(&uri) {
+        probe(replica, uri).await
+    } else {
+        healthz(replica).await
     }
 }
 
@@ -132,7 +133,7 @@ fn liveness(fault: Option<&Arc<Fault>>) -> (StatusCode, String) {
 }
 
 async fn readyz(replica: State<Replica>, uri: Uri) -> Response {
-    if etcd::has_probe_parameters(&uri) {
+    if etcd_probes::has_probe_parameters(&uri) {
         return probe(replica, uri).await;
     }
     match replica.readiness() {
@@ -142,32 +143,35 @@ async fn readyz(replica: State<Replica>, uri: Uri) -> Response {
 }
 
 async fn probe(State(replica): State<Replica>, uri: Uri) -> Response {
-    let (code, body) = etcd::probe(&replica, &uri).await;
+    let (code, body) = etcd_probes::probe(&replica, &uri).await;
     respond(code, TEXT, body)
 }
 
-async fn health(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
-    let (code, body) = etcd::health(&shared.replica, &uri).await;
+async fn health(State(state): State<Arc<HandlerState>>, uri: Uri) -> Response {
+    let (code, body) = etcd_probes::health(&state.replica, &uri).await;
     respond(code, JSON, body)
 }
 
-async fn version(State(shared): State<Arc<Shared>>) -> Response {
+async fn version(State(state): State<Arc<HandlerState>>) -> Response {
     respond(
         StatusCode::OK,
         JSON,
-        etcd::version(shared.environment.etcd_version),
+        etcd_probes::version(state.environment.etcd_version),
     )
 }
 
-async fn metrics_page(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
+async fn metrics_page(State(state): State<Arc<HandlerState>>, headers: HeaderMap) -> Response {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = accept.map_or(Format::OpenMetrics, Format::negotiate);
-    let text = metrics::text(&shared.replica, &shared.routes, &shared.environment);
+    let text = metrics::text(&state.replica, &state.routes, &state.environment);
     respond(StatusCode::OK, format.content_type(), format.convert(text))
 }
 
-async fn status_json(State(replica): State<Replica>) -> Response {
-    let body = format!("{:#}\n", json::status(&replica.status(), &replica.readiness()));
+async fn status_page(State(replica): State<Replica>) -> Response {
+    let body = format!(
+        "{:#}\n",
+        status_json::build(&replica.status(), &replica.readiness())
+    );
     respond(StatusCode::OK, JSON, body)
 }
 

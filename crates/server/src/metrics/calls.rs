@@ -143,7 +143,7 @@ impl MeteredRoutes {
         Box::pin(async move {
             let Ok(response) = routes.oneshot(request).await;
             // A response with the status in its headers has no body.
-            if call.note_status(response.headers()) {
+            if call.record_status(response.headers()) {
                 return response;
             }
             response.map(|body| Body::new(MeteredBody { body, call }))
@@ -158,7 +158,7 @@ fn data_bytes(frame: &Frame<Bytes>) -> u64 {
 /// A call in flight. It is counted when it is dropped: as cancelled, unless it got a status.
 struct Call {
     method: Arc<Method>,
-    began: Instant,
+    started: Instant,
     code: Code,
 }
 
@@ -167,12 +167,13 @@ impl Call {
         method.totals().started += 1;
         Self {
             method: Arc::clone(method),
-            began: Instant::now(),
+            started: Instant::now(),
             code: Code::Cancelled,
         }
     }
 
-    fn note_status(&mut self, headers: &HeaderMap) -> bool {
+    /// Returns whether `headers` have a status.
+    fn record_status(&mut self, headers: &HeaderMap) -> bool {
         let Some(code) = headers.get(Status::GRPC_STATUS) else {
             return false;
         };
@@ -183,7 +184,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let took = self.began.elapsed();
+        let took = self.started.elapsed();
         let mut totals = self.method.totals();
         totals.handled[self.code as usize] += 1;
         if self.method.kind == "unary" {
@@ -208,7 +209,7 @@ impl HttpBody for MeteredBody {
         let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
         match &next {
             Some(Ok(frame)) => match frame.trailers_ref() {
-                Some(trailers) => _ = self.call.note_status(trailers),
+                Some(trailers) => _ = self.call.record_status(trailers),
                 None => self.call.method.totals().sent_bytes += data_bytes(frame),
             },
             Some(Err(status)) => self.call.code = status.code(),

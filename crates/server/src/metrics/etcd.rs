@@ -5,11 +5,11 @@ use quorate_types::{Histogram, NodeId};
 
 use super::family::{Family, Value};
 
-type Make = fn(&'static str, &'static str, f64) -> Family;
+type Constructor = fn(&'static str, &'static str, f64) -> Family;
 
 /// The type, etcd's name, the help text, and the Quorate series whose sum is the value.
 #[rustfmt::skip]
-const ALIASES: &[(Make, &str, &str, &[&str])] = &[
+const ALIASES: &[(Constructor, &str, &str, &[&str])] = &[
     (Family::gauge, "etcd_server_has_leader", "Same as quorate_has_leader", &["quorate_has_leader"]),
     (Family::gauge, "etcd_server_is_leader", "Same as quorate_is_leader", &["quorate_is_leader"]),
     (Family::counter, "etcd_server_leader_changes_seen", "Sum of quorate_leader_changes_total", &["quorate_leader_changes_total"]),

@@ -74,9 +74,10 @@ impl Collector for Family {
         let help = format!("{}.", self.help);
         let mut encoder = encoder.encode_descriptor(self.name, &help, None, kind)?;
         for (labels, value) in &self.samples {
-            match labels.is_empty() {
-                true => value.encode(&mut encoder)?,
-                false => value.encode(&mut encoder.encode_family(labels)?)?,
+            if labels.is_empty() {
+                value.encode(&mut encoder)?;
+            } else {
+                value.encode(&mut encoder.encode_family(labels)?)?;
             }
         }
         Ok(())

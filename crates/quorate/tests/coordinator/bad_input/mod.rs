@@ -42,7 +42,7 @@ use futures_util::stream;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use quorate_api::v1::error_detail::Kind;
-use quorate_api::{LeanCodec, v1};
+use quorate_api::{SmallBufferCodec, v1};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
@@ -158,7 +158,7 @@ where
     let mut client = Grpc::new(channel);
     client.ready().await.unwrap();
     let messages = Request::new(stream::iter(messages));
-    let responses = client.streaming(messages, path, LeanCodec::<M, R>::default());
+    let responses = client.streaming(messages, path, SmallBufferCodec::<M, R>::default());
     let mut responses = responses.await?.into_inner();
     while let Some(response) = responses.message().await? {
         response.into_result()?;

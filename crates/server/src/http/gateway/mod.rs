@@ -2,10 +2,10 @@
 //!
 //! Each request becomes an in-process gRPC call, so it passes the same authentication, limits and metrics.
 
+mod normalize;
 mod paths;
 mod requests;
 mod responses;
-mod spelling;
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -101,7 +101,7 @@ impl Gateway {
             Body::from_stream(stream::iter(first.map(Ok)).chain(rest))
         } else {
             Body::from(
-                timeout(GATEWAY_BODY_TIMEOUT, requests.only())
+                timeout(GATEWAY_BODY_TIMEOUT, requests.single())
                     .await
                     .map_err(timed_out)??,
             )
@@ -109,9 +109,10 @@ impl Gateway {
 
         let response = self.routes.call(grpc_request(parts, grpc_path, body)).await;
         let responses = Responses::new(response, method.output(), Arc::clone(&self.budget));
-        match method.is_server_streaming() {
-            true => Ok(streamed(responses).await),
-            false => Ok(json(responses.unary().await?.into())),
+        if method.is_server_streaming() {
+            Ok(streamed(responses).await)
+        } else {
+            Ok(json(responses.unary().await?.into()))
         }
     }
 }

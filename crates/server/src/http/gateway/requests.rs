@@ -7,7 +7,7 @@ use prost::bytes::Buf;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
 use tonic::Status;
 
-use super::spelling;
+use super::normalize::normalize;
 
 /// The maximum number of objects and commas in one request. Parsing allocates about 700 bytes for a 3-byte
 /// object, and happens before authentication.
@@ -67,7 +67,7 @@ impl Requests {
 
     /// Reads the single request of a call that does not stream requests. As in etcd, an empty body is an
     /// empty message, and anything after the first object is ignored.
-    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+    pub(super) async fn single(mut self) -> Result<Bytes, Status> {
         let request = self.next().await?;
         // An HTTP/1 connection can be reused only if the body is read to its end.
         while self.read().await?.is_some() {}
@@ -118,7 +118,7 @@ fn encode(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> 
         // Only a request with an unusual spelling is parsed twice.
         .or_else(|_| {
             let mut json = serde_json::from_slice(json)?;
-            spelling::normalize(&mut json, descriptor);
+            normalize(&mut json, descriptor);
             DynamicMessage::deserialize_with_options(descriptor.clone(), json, &options)
         })
         .map_err(|error| Status::invalid_argument(format!("invalid JSON request: {error}")))?;
@@ -156,7 +156,7 @@ mod tests {
             let json = format!(r#"{{"compare":[{}]}}"#, vec!["{}"; objects].join(","));
             let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.TxnRequest");
             let request = Requests::new(Body::from(json), descriptor.unwrap(), 4 << 20)
-                .only()
+                .single()
                 .await;
             assert_eq!(request.map(drop).map_err(|status| status.code()), want);
         }

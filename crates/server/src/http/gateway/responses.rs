@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::limits::{GATEWAY_BUDGET_WAIT_MAX, GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_SMALL_RESPONSE_BYTES};
 
 /// The compression flag and the length.
-const FRAME_HEAD_BYTES: usize = 5;
+const FRAME_HEADER_BYTES: usize = 5;
 
 /// The responses of one gRPC call.
 pub(super) struct Responses {
@@ -70,8 +70,9 @@ impl Responses {
         self.next(["{\"result\":", "}\n"]).await
     }
 
+    /// The next message as JSON, between the two texts of `around`.
     async fn next(&mut self, around: [&'static str; 2]) -> Result<Option<Bytes>, Status> {
-        if !self.fill(FRAME_HEAD_BYTES).await? {
+        if !self.fill(FRAME_HEADER_BYTES).await? {
             return Ok(None);
         }
         self.buffer.advance(1);

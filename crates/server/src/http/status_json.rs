@@ -5,7 +5,7 @@ use quorate_replica::{LeaderChange, Readiness, Status};
 use quorate_types::{Index, chain};
 use serde_json::{Value, json};
 
-pub(super) fn status(status: &Status, readiness: &Readiness) -> Value {
+pub(super) fn build(status: &Status, readiness: &Readiness) -> Value {
     let index = |index: Option<Index>| index.map(|index| index.0);
     let leader = status.leadership.leader.as_ref().map(|leader| {
         json!({ "node_id": leader.node.0, "address": leader.client_address, "term": status.leadership.term.0 })

@@ -9,21 +9,21 @@ use quorate_replica::machine::{Image, Place, SegmentId, ShardSegment, Work, Work
 use super::{assignment, query};
 
 /// A cache of query nodes, all read from one image. `None` marks a node that is gone.
-pub(crate) type Nodes = BTreeMap<WorkerId, Option<v1::QueryNode>>;
+pub(crate) type NodeCache = BTreeMap<WorkerId, Option<v1::QueryNode>>;
 
 /// Builds one part of a shard's view. Each referenced node is listed once.
-pub(crate) struct View<'a> {
+pub(crate) struct ViewBuilder<'a> {
     image: &'a Image,
     shard: Work,
     message: v1::ShardView,
     referenced: BTreeSet<WorkerId>,
     /// Must have been filled from `image`.
-    nodes: &'a mut Nodes,
+    nodes: &'a mut NodeCache,
 }
 
-impl<'a> View<'a> {
+impl<'a> ViewBuilder<'a> {
     /// `nodes` is a cache that the builder reads and extends.
-    pub(crate) fn new(image: &'a Image, shard: Work, nodes: &'a mut Nodes) -> Self {
+    pub(crate) fn new(image: &'a Image, shard: Work, nodes: &'a mut NodeCache) -> Self {
         Self {
             image,
             shard,
