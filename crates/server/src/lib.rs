@@ -1,8 +1,8 @@
 //! A replica's client port and HTTP port. The caller supplies the gRPC services. This crate adds gRPC health
 //! and reflection, etcd's JSON gateway, probes, metrics and the console.
 //!
-//! The resources that a client can hold are bounded ([`limits`]), so a slow, silent or hostile client does not
-//! harm others.
+//! The resources that a client can hold are bounded ([`limits`]), so a slow, silent or hostile client does
+//! not harm others.
 //!
 //! - `server` accepts connections, and starts and stops everything.
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.

@@ -100,8 +100,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Serves `replica` on `listeners`. `services` gets the routes of gRPC health and reflection, and adds its
-    /// own to them. Must be called within a tokio runtime.
+    /// Serves `replica` on `listeners`. `services` gets the routes of gRPC health and reflection, and adds
+    /// its own to them. Must be called within a tokio runtime.
     #[must_use]
     pub fn start(
         replica: Replica,

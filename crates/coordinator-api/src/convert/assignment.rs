@@ -8,7 +8,7 @@ use quorate_replica::machine::{
 };
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
-use super::proto::{ProtoEnum, ToProto, enums};
+use super::proto::{IntoProto, ProtoEnum, enums};
 use super::{Malformed, list};
 
 enums! {
@@ -18,7 +18,7 @@ enums! {
 /// Converts a work item to the message that identifies it.
 pub(crate) fn work(work: Work) -> v1::Work {
     let mut message = v1::Work {
-        kind: work.kind().to_proto(),
+        kind: work.kind().into_proto(),
         collection_id: work.collection().0,
         ..Default::default()
     };
@@ -80,7 +80,7 @@ pub(crate) fn assignment(image: &Image, assignment: &Assignment) -> v1::Assignme
         Work::DataChannel { shard, .. } => message.channel = channel(image, collection, shard),
         Work::QueryChannel { shard, .. } => {
             let checkpoint = image.channel(collection, shard).ok();
-            let checkpoint = checkpoint.and_then(|channel| channel.checkpoint).to_proto();
+            let checkpoint = checkpoint.and_then(|channel| channel.checkpoint).into_proto();
             let channel = channel(image, collection, shard);
             message.channel = channel.map(|channel| v1::ChannelDetails {
                 checkpoint,
@@ -88,11 +88,11 @@ pub(crate) fn assignment(image: &Image, assignment: &Assignment) -> v1::Assignme
             });
         }
         Work::QuerySegment { segment, .. } | Work::IndexTask { segment, .. } => {
-            message.segment = image.segment(collection, segment).to_proto();
+            message.segment = image.segment(collection, segment).into_proto();
         }
     }
     if let Work::IndexTask { index, .. } = assignment.work {
-        message.index = image.index(collection, index).to_proto();
+        message.index = image.index(collection, index).into_proto();
     }
     message
 }

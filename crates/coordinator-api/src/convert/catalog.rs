@@ -8,7 +8,7 @@ use quorate_replica::machine::{
     DropDatabase, DropPartition, Image, Partition, Refusal, RenameCollection, Reply, Shard,
 };
 
-use super::proto::{ProtoEnum, ToProto, enums, messages};
+use super::proto::{IntoProto, ProtoEnum, enums, messages};
 use super::read::{names, reads};
 use super::write::writes;
 use super::{Malformed, description, keys, name, page, properties, schema};
@@ -63,7 +63,7 @@ writes! {
         partitions: self.partitions,
     }), Reply::CollectionCreated { id, shards } => {
         collection_id: id.0,
-        shards: shards.to_proto(),
+        shards: shards.into_proto(),
     };
 
     DropCollectionRequest -> DropCollectionResponse as Command::DropCollection(DropCollection {
@@ -121,7 +121,7 @@ reads! {
 
     DescribeDatabaseRequest -> DescribeDatabaseResponse {
         check names!(self.name);
-        respond { database: image.describe_database(&self.name)?.to_proto() }
+        respond { database: image.describe_database(&self.name)?.into_proto() }
     }
 
     HasDatabaseRequest -> HasDatabaseResponse {
@@ -143,7 +143,7 @@ reads! {
         } else {
             image.describe_collection(&self.database, &self.name)?
         };
-        respond { collection: collection.to_proto() }
+        respond { collection: collection.into_proto() }
     }
 
     HasCollectionRequest -> HasCollectionResponse {
@@ -162,7 +162,7 @@ reads! {
     DescribePartitionRequest -> DescribePartitionResponse {
         check names!(self.database, self.collection, self.name);
         let partition = image.describe_partition(&self.database, &self.collection, &self.name)?;
-        respond { partition: partition.to_proto() }
+        respond { partition: partition.into_proto() }
     }
 
     HasPartitionRequest -> HasPartitionResponse {
@@ -180,7 +180,7 @@ reads! {
 
     DescribeAliasRequest -> DescribeAliasResponse {
         check names!(self.database, self.alias);
-        respond { alias: image.describe_alias(&self.database, &self.alias)?.to_proto() }
+        respond { alias: image.describe_alias(&self.database, &self.alias)?.into_proto() }
     }
 
     HasAliasRequest -> HasAliasResponse {

@@ -8,7 +8,7 @@ use quorate_replica::machine::{
 };
 use quorate_types::limits::SEGMENTS_PER_REQUEST_MAX;
 
-use super::proto::{ToProto, enums, messages};
+use super::proto::{IntoProto, enums, messages};
 use super::read::{names, reads};
 use super::write::{Proposal, Write, request_id};
 use super::{Malformed, count, keys, name, page, properties};
@@ -133,7 +133,7 @@ reads! {
     DescribeIndexRequest -> DescribeIndexResponse {
         check names!(self.database, self.collection, self.name);
         check selects_one_index(&self.name);
-        respond { index: image.describe_index(&self.database, &self.collection, &self.name)?.to_proto() }
+        respond { index: image.describe_index(&self.database, &self.collection, &self.name)?.into_proto() }
     }
 
     ListIndexesRequest -> ListIndexesResponse {
@@ -148,7 +148,7 @@ reads! {
         check names!(self.database, self.collection, self.name);
         check selects_one_index(&self.name);
         let found = image.index_progress(&self.database, &self.collection, &self.name)?;
-        respond { progress: found.into_iter().next().to_proto() }
+        respond { progress: found.into_iter().next().into_proto() }
     }
 
     GetSegmentIndexStateRequest -> GetSegmentIndexStateResponse {
@@ -170,7 +170,7 @@ reads! {
 
     GetIndexStatisticsRequest -> GetIndexStatisticsResponse {
         check names!(self.database, self.collection);
-        respond { indexes: image.index_progress(&self.database, &self.collection, "")?.to_proto() }
+        respond { indexes: image.index_progress(&self.database, &self.collection, "")?.into_proto() }
     }
 }
 
@@ -197,7 +197,7 @@ fn built_indexes(
         // The results of a dropped index remain until a background job has removed them.
         let index = image.index(collection, result.index)?;
         Some(v1::SegmentIndex {
-            index: index.to_proto(),
+            index: index.into_proto(),
             files: built.files,
             bytes: built.bytes,
         })

@@ -9,7 +9,7 @@ use quorate_api::v1;
 use quorate_replica::machine::{Page, PageRequest, Refusal};
 use quorate_types::limits::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 
-use super::proto::ToProto;
+use super::proto::IntoProto;
 use super::{Malformed, size};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_TOKEN_BYTES_MAX};
 
@@ -26,11 +26,11 @@ pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
 }
 
 /// Reads a page. Returns its rows as messages, and the token for the next page.
-pub(super) fn read<T: ToProto<M>, M: Message>(
+pub(super) fn read<T: IntoProto<M>, M: Message>(
     page: Option<&v1::Page>,
     list: impl Fn(&PageRequest) -> Result<Page<T>, Refusal>,
 ) -> Result<(Vec<M>, String), Refusal> {
-    read_with(page, list, T::to_proto)
+    read_with(page, list, T::into_proto)
 }
 
 /// Like [`read`], with a custom conversion of the rows.

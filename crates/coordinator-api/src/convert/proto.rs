@@ -1,4 +1,4 @@
-//! The [`ToProto`] and [`ProtoEnum`] traits, and the macros that implement them from tables.
+//! The [`IntoProto`] and [`ProtoEnum`] traits, and the macros that implement them from tables.
 //!
 //! A table does not compile if it leaves out a field of the message, or a variant of either enum.
 
@@ -13,8 +13,8 @@ use quorate_types::{Epoch, LogTime};
 use super::Malformed;
 
 /// A value whose form in `quorate.v1` is `P`.
-pub(super) trait ToProto<P> {
-    fn to_proto(self) -> P;
+pub(super) trait IntoProto<P> {
+    fn into_proto(self) -> P;
 }
 
 /// An enum that has a counterpart in `quorate.v1`.
@@ -29,8 +29,8 @@ pub(super) trait ProtoEnum: Sized {
 
 macro_rules! unchanged {
     ($($type:ty),+) => {$(
-        impl ToProto<$type> for $type {
-            fn to_proto(self) -> Self {
+        impl IntoProto<$type> for $type {
+            fn into_proto(self) -> Self {
                 self
             }
         }
@@ -39,8 +39,8 @@ macro_rules! unchanged {
 
 macro_rules! u64_newtypes {
     ($($type:ty),+) => {$(
-        impl ToProto<u64> for $type {
-            fn to_proto(self) -> u64 {
+        impl IntoProto<u64> for $type {
+            fn into_proto(self) -> u64 {
                 self.0
             }
         }
@@ -51,38 +51,38 @@ unchanged! { bool, u8, u32, u64, String, BTreeMap<String, String>, BTreeMap<Stri
 u64_newtypes! { CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId }
 u64_newtypes! { Epoch, LogTime }
 
-impl<T: ToProto<P>, P> ToProto<Vec<P>> for Vec<T> {
-    fn to_proto(self) -> Vec<P> {
-        self.into_iter().map(T::to_proto).collect()
+impl<T: IntoProto<P>, P> IntoProto<Vec<P>> for Vec<T> {
+    fn into_proto(self) -> Vec<P> {
+        self.into_iter().map(T::into_proto).collect()
     }
 }
 
-impl<T: ToProto<P>, P> ToProto<Option<P>> for Option<T> {
-    fn to_proto(self) -> Option<P> {
-        self.map(T::to_proto)
+impl<T: IntoProto<P>, P> IntoProto<Option<P>> for Option<T> {
+    fn into_proto(self) -> Option<P> {
+        self.map(T::into_proto)
     }
 }
 
 /// Converts structs to messages: `Type => v1::Message { same, names; field: expression }`. The expressions
-/// are evaluated first, and every value goes through [`ToProto`]. A table begins with `self;`, because macro
-/// hygiene would otherwise hide `self` from the expressions.
+/// are evaluated first, and every value goes through [`IntoProto`]. A table begins with `self;`, because
+/// macro hygiene would otherwise hide `self` from the expressions.
 macro_rules! messages {
     ($self:ident; $(
         $type:ty => v1::$message:ident { $($same:ident),* $(; $($field:ident: $value:expr),+)? $(,)? }
     )+) => {$(
-        impl ToProto<v1::$message> for $type {
-            fn to_proto($self) -> v1::$message {
+        impl IntoProto<v1::$message> for $type {
+            fn into_proto($self) -> v1::$message {
                 v1::$message {
-                    $($($field: $value.to_proto(),)+)?
-                    $($same: $self.$same.to_proto(),)*
+                    $($($field: $value.into_proto(),)+)?
+                    $($same: $self.$same.into_proto(),)*
                 }
             }
         }
 
         // prost makes a field of this type optional.
-        impl ToProto<Option<v1::$message>> for $type {
-            fn to_proto(self) -> Option<v1::$message> {
-                Some(self.to_proto())
+        impl IntoProto<Option<v1::$message>> for $type {
+            fn into_proto(self) -> Option<v1::$message> {
+                Some(self.into_proto())
             }
         }
     )+};
@@ -93,8 +93,8 @@ macro_rules! enums {
     ($(
         $type:ident <=> $proto:ty { $($same:ident),+ $(; $($variant:ident <=> $renamed:ident),+)? $(,)? }
     )+) => {$(
-        impl ToProto<i32> for $type {
-            fn to_proto(self) -> i32 {
+        impl IntoProto<i32> for $type {
+            fn into_proto(self) -> i32 {
                 i32::from(match self {
                     $(Self::$same => <$proto>::$same,)+
                     $($(Self::$variant => <$proto>::$renamed,)+)?

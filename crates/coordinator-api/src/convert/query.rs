@@ -8,7 +8,7 @@ use quorate_replica::machine::{
 };
 use quorate_types::limits::{NAME_BYTES_MAX, PARTITIONS_PER_COLLECTION_MAX, QUERY_REPLICAS_MAX};
 
-use super::proto::{ToProto, messages};
+use super::proto::{IntoProto, messages};
 use super::read::{names, reads};
 use super::write::writes;
 use super::{Malformed, name, page, texts};
@@ -175,14 +175,14 @@ reads! {
     }
 
     ListResourceGroupsRequest -> ListResourceGroupsResponse {
-        respond { resource_groups: image.resource_groups().map(ResourceGroup::to_proto).collect() }
+        respond { resource_groups: image.resource_groups().map(ResourceGroup::into_proto).collect() }
     }
 
     DescribeResourceGroupRequest -> DescribeResourceGroupResponse {
         check names!(self.name);
         let group = image.describe_resource_group(&self.name)?;
         let nodes = image.resource_group_nodes(&group.name).map(node).collect();
-        respond { resource_group: group.to_proto(), nodes }
+        respond { resource_group: group.into_proto(), nodes }
     }
 
     CheckBalanceStatusRequest -> CheckBalanceStatusResponse {

@@ -26,7 +26,8 @@ pub(crate) fn position(image: &Image) -> Option<v1::ReadPosition> {
 }
 
 /// Implements [`Read`]. Each entry has the request's checks in order, then `let` statements, and then all
-/// fields of the response except `position`. A table begins with `self, image;`, which brings both into scope.
+/// fields of the response except `position`. A table begins with `self, image;`, which brings both into
+/// scope.
 macro_rules! reads {
     ($self:ident, $image:ident; $($request:ident -> $response:ident {
         $(check $check:expr;)*

@@ -8,7 +8,7 @@ use quorate_replica::machine::{
 };
 use quorate_types::{Index, LogTime};
 
-use super::proto::ToProto;
+use super::proto::IntoProto;
 use super::read::Read;
 use super::write::{Write, streamed};
 
@@ -340,7 +340,7 @@ fn index_progress_counts_pending_rows_and_names_the_types() {
         failed_segments: 2,
         why: n("disk full"),
     };
-    let progress: v1::IndexProgress = progress.to_proto();
+    let progress: v1::IndexProgress = progress.into_proto();
     assert_eq!(progress.pending_rows, 30);
     let index = progress.index.unwrap();
     assert_eq!([index.index_type, index.metric_type], ["BIN_FLAT", "JACCARD"]);

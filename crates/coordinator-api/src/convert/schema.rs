@@ -5,7 +5,7 @@ use quorate_api::v1::default_value::Kind;
 use quorate_replica::machine::{DataType, DefaultValue, Field, Schema};
 use quorate_types::limits::{FIELDS_MAX, VARCHAR_BYTES_MAX};
 
-use super::proto::{ProtoEnum, ToProto, enums, messages};
+use super::proto::{IntoProto, ProtoEnum, enums, messages};
 use super::{Malformed, description, list, name, properties, text};
 
 enums! {
@@ -26,14 +26,14 @@ messages! {
     }
 }
 
-impl ToProto<i32> for Option<DataType> {
-    fn to_proto(self) -> i32 {
-        self.map_or(v1::DataType::Unspecified.into(), DataType::to_proto)
+impl IntoProto<i32> for Option<DataType> {
+    fn into_proto(self) -> i32 {
+        self.map_or(v1::DataType::Unspecified.into(), DataType::into_proto)
     }
 }
 
-impl ToProto<v1::DefaultValue> for DefaultValue {
-    fn to_proto(self) -> v1::DefaultValue {
+impl IntoProto<v1::DefaultValue> for DefaultValue {
+    fn into_proto(self) -> v1::DefaultValue {
         let kind = match self {
             Self::Bool(value) => Kind::BoolValue(value),
             Self::Int(value) => Kind::IntValue(value),
@@ -133,10 +133,10 @@ mod tests {
                     max_length: 9,
                     max_capacity: 10,
                     properties: [("k".to_owned(), "v".to_owned())].into(),
-                    ..field("f", data_type.to_proto())
+                    ..field("f", data_type.into_proto())
                 };
                 let read = from_proto(schema(declared.clone())).expect("well-formed");
-                let written: v1::Schema = read.to_proto();
+                let written: v1::Schema = read.into_proto();
                 assert_eq!(written, schema(declared), "{data_type}");
             }
         }

@@ -110,8 +110,8 @@ fn part(selector: &v1::WhichWork) -> Result<Part, Malformed> {
     let segment = SegmentId(selector.segment_id);
     if selector.index_id != 0 {
         if selector.segment_id == 0 || selector.shard.is_some() || selector.replica_id != 0 {
-            let why = "requires segment_id and cannot be combined with shard or replica_id; an index task has a \
-                 segment and an index";
+            let why = "requires segment_id and cannot be combined with shard or replica_id; an index \
+                 task has a segment and an index";
             return Err(Malformed::new("index_id", why));
         }
         return Ok(Part::IndexTask(segment, IndexId(selector.index_id)));

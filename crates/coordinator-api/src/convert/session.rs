@@ -5,7 +5,7 @@ use quorate_replica::machine::{Image, LeaseId, Refusal, Session, Worker, WorkerK
 use quorate_types::Epoch;
 use quorate_types::limits::{ADDRESS_BYTES_MAX, WORKER_CAPACITIES_MAX, WORKER_TEXT_BYTES_MAX};
 
-use super::proto::{ProtoEnum, ToProto, enums, messages};
+use super::proto::{IntoProto, ProtoEnum, enums, messages};
 use super::read::reads;
 use super::{Malformed, count, map_entry, page, text};
 

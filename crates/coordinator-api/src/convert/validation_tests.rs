@@ -204,7 +204,7 @@ fn an_absent_description_is_not_an_empty_one() {
 fn malformed_data_request_names_the_field() {
     let saved = |second| [message!(SavedSegment {}), second];
     let binlogs = || [message!(Binlog {})];
-    let checkpoint = message!(Checkpoint { message_id: [0; 256] });
+    let long_id = message!(Checkpoint { message_id: [0; 256] });
     assert_validation! {
         proposal;
         AssignSegmentRequest { wanted: vec![message!(WantedRows {}); 257] } => "wanted has 257 entries";
@@ -216,7 +216,7 @@ fn malformed_data_request_names_the_field() {
             "segments[1].binlogs[0].kind has the unknown value 0";
         UpdateChannelCheckpointRequest { channels: [message!(ChannelCheckpoint {})] } =>
             "channels[0].checkpoint is missing";
-        UpdateChannelCheckpointRequest { channels: [message!(ChannelCheckpoint { checkpoint: checkpoint })] } =>
+        UpdateChannelCheckpointRequest { channels: [message!(ChannelCheckpoint { checkpoint: long_id })] } =>
             "channels[0].checkpoint.message_id has 256 bytes";
         CompleteCompactionRequest { inputs: vec![message!(CompactionInput {}); 257] } =>
             "inputs has 257 entries";

@@ -6,7 +6,7 @@ use quorate_api::v1;
 use quorate_replica::machine::{ChangeSet, Image, Resource, ResourceKind};
 use quorate_types::Revision;
 
-use super::proto::{ProtoEnum, ToProto, enums};
+use super::proto::{IntoProto, ProtoEnum, enums};
 use super::{Malformed, count};
 
 enums! {
@@ -75,7 +75,7 @@ pub(crate) fn events<'a>(
         let kind = change.kind().filter(|kind| options.kinds.contains(kind))?;
         let (before, after) = (change.resource_before(), change.resource_after());
         (before != after).then(|| v1::Event {
-            kind: kind.to_proto(),
+            kind: kind.into_proto(),
             revision: set.revision.0,
             after: after.map(resource),
             before: before.map(resource),
@@ -86,7 +86,7 @@ pub(crate) fn events<'a>(
 /// An event for an object that exists in `image`.
 pub(crate) fn existing(existing: Resource, image: &Image) -> v1::Event {
     v1::Event {
-        kind: existing.kind().to_proto(),
+        kind: existing.kind().into_proto(),
         revision: image.revision().0,
         after: Some(resource(existing)),
         before: None,
@@ -96,14 +96,14 @@ pub(crate) fn existing(existing: Resource, image: &Image) -> v1::Event {
 fn resource(resource: Resource) -> v1::Resource {
     use v1::resource::Kind;
     let kind = match resource {
-        Resource::Database(database) => Kind::Database(database.to_proto()),
-        Resource::Collection(collection) => Kind::Collection(collection.to_proto()),
-        Resource::Partition(partition) => Kind::Partition(partition.to_proto()),
-        Resource::Alias(alias) => Kind::Alias(alias.to_proto()),
-        Resource::Session(session) => Kind::Session(session.to_proto()),
-        Resource::ShardLeadership(leadership) => Kind::ShardLeadership(leadership.to_proto()),
-        Resource::Load(load) => Kind::Load(load.to_proto()),
-        Resource::Index(index) => Kind::Index(index.to_proto()),
+        Resource::Database(database) => Kind::Database(database.into_proto()),
+        Resource::Collection(collection) => Kind::Collection(collection.into_proto()),
+        Resource::Partition(partition) => Kind::Partition(partition.into_proto()),
+        Resource::Alias(alias) => Kind::Alias(alias.into_proto()),
+        Resource::Session(session) => Kind::Session(session.into_proto()),
+        Resource::ShardLeadership(leadership) => Kind::ShardLeadership(leadership.into_proto()),
+        Resource::Load(load) => Kind::Load(load.into_proto()),
+        Resource::Index(index) => Kind::Index(index.into_proto()),
     };
     v1::Resource { kind: Some(kind) }
 }

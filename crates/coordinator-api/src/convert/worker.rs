@@ -8,7 +8,7 @@ use quorate_replica::planner::{AssignmentState, Explanation, explain};
 use quorate_types::{Epoch, LogTime};
 
 use super::assignment::work;
-use super::proto::{ToProto, enums, messages};
+use super::proto::{IntoProto, enums, messages};
 use super::read::{position, reads};
 use super::selector::WorkSelector;
 use super::{Malformed, page};
@@ -41,10 +41,10 @@ reads! {
 fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     v1::WorkerInfo {
         worker_id: worker.id.0,
-        kind: worker.kind.to_proto(),
-        session: worker.session.and_then(|id| image.session(id)).to_proto(),
+        kind: worker.kind.into_proto(),
+        session: worker.session.and_then(|id| image.session(id)).into_proto(),
         draining: worker.draining,
-        loads: worker.loads.to_proto(),
+        loads: worker.loads.into_proto(),
         suspect: false,
     }
 }
@@ -66,7 +66,7 @@ pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explan
     };
     v1::Explanation {
         work: Some(work(explanation.work)),
-        standing: explanation.state.to_proto(),
+        standing: explanation.state.into_proto(),
         holder: name(explanation.holder).unwrap_or_default(),
         next: name(explanation.next).unwrap_or_default(),
         sentences: explanation.sentences,

@@ -74,7 +74,8 @@ struct WorkerBacklog {
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
     needs_message: bool,
-    /// Work items that the worker has reported as released, failed or built since the current update was taken.
+    /// Work items that the worker has reported as released, failed or built since the current update was
+    /// taken.
     finished: BTreeSet<Work>,
     view_progress: ViewProgress,
 }

@@ -6,7 +6,7 @@ use quorate_replica::machine::{
 };
 
 use crate::convert::Malformed;
-use crate::convert::proto::{ToProto, enums, messages};
+use crate::convert::proto::{IntoProto, enums, messages};
 
 enums! {
     SegmentState <=> v1::SegmentState { Growing, Sealed, Flushing, Flushed, Dropped }
@@ -53,7 +53,7 @@ fn binlogs(segment: &Segment) -> Vec<v1::Binlog> {
         };
         v1::Binlog {
             id: log.id,
-            kind: log.kind.to_proto(),
+            kind: log.kind.into_proto(),
             rows: log.rows,
             files: log.files.iter().map(file).collect(),
         }

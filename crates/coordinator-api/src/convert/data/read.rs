@@ -6,7 +6,7 @@ use quorate_replica::machine::{
 };
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
-use crate::convert::proto::{ProtoEnum, ToProto};
+use crate::convert::proto::{IntoProto, ProtoEnum};
 use crate::convert::read::reads;
 use crate::convert::{Malformed, count, page};
 
@@ -25,7 +25,7 @@ reads! {
         check count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
         let collection = CollectionId(self.collection_id);
         let find = |segment| {
-            let found = image.segment(collection, segment).map(Segment::to_proto);
+            let found = image.segment(collection, segment).map(Segment::into_proto);
             found.ok_or(Refusal::SegmentNotFound { collection, segment })
         };
         let ids = self.segment_ids.iter().copied().map(SegmentId);
@@ -63,10 +63,10 @@ reads! {
     GetRecoveryInfoRequest -> GetRecoveryInfoResponse {
         check page::check(self.page.as_ref());
         let (collection, shard) = (CollectionId(self.collection_id), self.shard);
-        let channel = image.channel(collection, shard)?.to_proto();
+        let channel = image.channel(collection, shard)?.into_proto();
         let is_first_page = self.page.as_ref().is_none_or(|page| page.token.is_empty());
         let open = if is_first_page {
-            image.open_segments(collection, shard).map(Segment::to_proto).collect()
+            image.open_segments(collection, shard).map(Segment::into_proto).collect()
         } else {
             Vec::new()
         };
@@ -107,6 +107,6 @@ fn without_binlogs(mut segment: Segment) -> v1::Segment {
     segment.binlogs.clear();
     v1::Segment {
         deleted_rows,
-        ..segment.to_proto()
+        ..segment.into_proto()
     }
 }

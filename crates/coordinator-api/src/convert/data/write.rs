@@ -11,7 +11,7 @@ use quorate_types::limits::{
     ASSIGNMENTS_PER_REQUEST_MAX, CHANNELS_PER_REQUEST_MAX, MESSAGE_ID_BYTES_MAX, SEGMENTS_PER_COMMAND_MAX,
 };
 
-use crate::convert::proto::{ProtoEnum, ToProto};
+use crate::convert::proto::{IntoProto, ProtoEnum};
 use crate::convert::write::writes;
 use crate::convert::{Malformed, count, list, size};
 
@@ -20,7 +20,10 @@ writes! {
 
     AssignSegmentRequest -> AssignSegmentResponse as Command::Data(DataCommand::AssignSegment {
         wanted: list("wanted", self.wanted, ASSIGNMENTS_PER_REQUEST_MAX, wanted_rows)?,
-    }), Reply::Data(DataReply::Assigned { until, rows }) => { assigned: rows.to_proto(), until_ms: until.0 };
+    }), Reply::Data(DataReply::Assigned { until, rows }) => {
+        assigned: rows.into_proto(),
+        until_ms: until.0,
+    };
 
     FlushRequest -> FlushResponse as Command::Data(DataCommand::Flush {
         collection: CollectionId(self.collection_id),
@@ -38,7 +41,7 @@ writes! {
             shard: self.shard,
             segments: list("segments", self.segments, SEGMENTS_PER_COMMAND_MAX, saved_segment)?,
         },
-    )), Reply::Data(DataReply::Saved { gone }) => { gone_segment_ids: gone.to_proto() };
+    )), Reply::Data(DataReply::Saved { gone }) => { gone_segment_ids: gone.into_proto() };
 
     UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse as Command::Data(
         DataCommand::UpdateChannelCheckpoint {
