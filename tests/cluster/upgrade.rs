@@ -7,7 +7,7 @@ use std::{env, fs};
 
 use quorate_client::{Client, v1};
 use quorate_local::{Plan, Process, State};
-use quorate_machine::FEATURE_LEVEL_MAX;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
 use quorate_testkit::load::Load;
 use quorate_testkit::record::keys::CallOutcome;

@@ -14,9 +14,30 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-host", &[]),
     ("quorate-tls", &["quorate-host"]),
     ("quorate-format", &["quorate-types"]),
-    ("quorate-machine", &["quorate-types", "quorate-format"]),
-    ("quorate-import", &["quorate-types", "quorate-machine"]),
-    ("quorate-planner", &["quorate-types", "quorate-machine"]),
+    ("quorate-state", &["quorate-types", "quorate-format"]),
+    (
+        "quorate-kv",
+        &["quorate-types", "quorate-format", "quorate-state"],
+    ),
+    (
+        "quorate-coordinator",
+        &["quorate-types", "quorate-format", "quorate-state"],
+    ),
+    (
+        "quorate-machine",
+        &[
+            "quorate-types",
+            "quorate-format",
+            "quorate-state",
+            "quorate-kv",
+            "quorate-coordinator",
+        ],
+    ),
+    (
+        "quorate-import",
+        &["quorate-types", "quorate-state", "quorate-kv", "quorate-machine"],
+    ),
+    ("quorate-planner", &["quorate-types", "quorate-coordinator"]),
     (
         "quorate-store",
         &["quorate-types", "quorate-host", "quorate-format"],
@@ -27,15 +48,27 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-types",
             "quorate-host",
             "quorate-format",
+            "quorate-store",
+            "quorate-state",
+            "quorate-kv",
+            "quorate-coordinator",
             "quorate-machine",
             "quorate-planner",
-            "quorate-store",
         ],
     ),
     ("quorate-api", &["quorate-types"]),
     (
         "quorate-server",
-        &["quorate-types", "quorate-host", "quorate-api", "quorate-replica"],
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-api",
+            "quorate-replica",
+            "quorate-state",
+            "quorate-kv",
+            "quorate-coordinator",
+            "quorate-machine",
+        ],
     ),
     (
         "quorate-coordinator-api",
@@ -45,11 +78,24 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-api",
             "quorate-replica",
             "quorate-server",
+            "quorate-state",
+            "quorate-kv",
+            "quorate-coordinator",
+            "quorate-machine",
+            "quorate-planner",
         ],
     ),
     (
         "quorate-etcd",
-        &["quorate-types", "quorate-host", "quorate-api", "quorate-replica"],
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-api",
+            "quorate-replica",
+            "quorate-state",
+            "quorate-kv",
+            "quorate-machine",
+        ],
     ),
     (
         "quorate-client",
@@ -94,6 +140,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-server",
             "quorate-coordinator-api",
             "quorate-etcd",
+            "quorate-kv",
+            "quorate-machine",
         ],
     ),
     (
@@ -292,7 +340,6 @@ fn crates_import_only_what_they_may() {
 
 /// A re-export hands a crate's items to everything that depends on the re-exporting crate.
 #[test]
-#[ignore = "replica and machine still re-export other crates"]
 fn no_re_export_gets_around_the_rules() {
     let workspace = workspace();
     let mut found = BTreeSet::new();
@@ -329,6 +376,9 @@ fn no_re_export_gets_around_the_rules() {
 fn machine_and_planner_are_pure_and_the_library_has_no_command_line() {
     let workspace = workspace();
     for (package, never) in [
+        ("quorate-state", PURE_NEVER),
+        ("quorate-kv", PURE_NEVER),
+        ("quorate-coordinator", PURE_NEVER),
         ("quorate-machine", PURE_NEVER),
         ("quorate-planner", PURE_NEVER),
         ("quorate", LIBRARY_NEVER),

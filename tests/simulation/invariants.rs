@@ -8,7 +8,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use quorate::MemoryDisk;
 use quorate_client::v1;
-use quorate_machine::{CollectionId, Image, LeaseId, Work, WorkKind};
+use quorate_coordinator::{CollectionId, LeaseId, ResourceChange, Work, WorkKind};
+use quorate_machine::Image;
 use quorate_testkit::invariant::holders::{Fence, HolderStatus, Holders};
 use quorate_testkit::invariant::logs::{LogSummary, Logs};
 use quorate_testkit::invariant::rows::ReportedRows;
@@ -149,7 +150,7 @@ pub(crate) fn audit(image: &Image) -> Vec<String> {
 /// Checks that no assignment is still waiting for a worker. Call it only long after the faults have ended.
 pub(crate) fn check_all_assigned(image: &Image) -> Vec<String> {
     let late = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
-    let free = WorkKind::ALL.iter().flat_map(|kind| image.free_works(*kind));
+    let free = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
     let overlooked = free.filter(|(free_at, _)| free_at.0 < late);
     overlooked
         .map(|(_, work)| format!("{work} is still unassigned long after the faults"))

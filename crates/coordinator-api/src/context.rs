@@ -69,7 +69,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
-use quorate_replica::machine::{Image, Reply};
+use quorate_machine::{Image, Reply};
 use quorate_replica::{Leadership, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -7,7 +7,8 @@
 use http::Response;
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{overloaded, status_with_detail, v1};
-use quorate_replica::machine::Refusal;
+use quorate_coordinator::CoordinatorRejection;
+use quorate_machine::Rejection;
 use quorate_replica::{Leadership, MemberError, NoTimestamps, TransferError, Unavailable};
 use quorate_types::Term;
 use quorate_types::limits::REQUEST_BYTES_MAX;
@@ -30,7 +31,7 @@ pub(crate) fn sequence_reused() -> Status {
 }
 
 /// The state machine rejected the request.
-pub(crate) fn rejected(rejection: Refusal) -> Status {
+pub(crate) fn rejected(rejection: Rejection) -> Status {
     let reason = reason(&rejection);
     let detail = v1::Refused {
         reason: reason.into(),
@@ -212,71 +213,71 @@ fn not_leader(message: String, leader: Option<v1::LeaderHint>) -> Status {
     status_with_detail(code, message, Kind::NotLeader(v1::NotLeader { leader }))
 }
 
-fn reason(rejection: &Refusal) -> v1::Reason {
+fn reason(rejection: &Rejection) -> v1::Reason {
     use v1::Reason;
     match rejection {
-        Refusal::InvalidName { .. } => Reason::InvalidName,
-        Refusal::InvalidSchema { .. } => Reason::InvalidSchema,
-        Refusal::InvalidParameter { .. } => Reason::InvalidParameter,
-        Refusal::DatabaseNotFound { .. } => Reason::DatabaseNotFound,
-        Refusal::DatabaseExists { .. } => Reason::DatabaseExists,
-        Refusal::DatabaseNotEmpty { .. } => Reason::DatabaseNotEmpty,
-        Refusal::DatabaseIsDefault => Reason::DatabaseIsDefault,
-        Refusal::DatabaseLimit => Reason::DatabaseLimit,
-        Refusal::CollectionNotFound { .. } | Refusal::CollectionIdNotFound { .. } => {
-            Reason::CollectionNotFound
-        }
-        Refusal::CollectionExists { .. } => Reason::CollectionExists,
-        Refusal::CollectionLimit => Reason::CollectionLimit,
-        Refusal::CollectionAliasConflict { .. } => Reason::CollectionAliasConflict,
-        // The capacity limit is on shards times partitions, so reducing either helps.
-        Refusal::PartitionLimit { .. } | Refusal::CapacityLimit => Reason::PartitionLimit,
-        Refusal::PartitionFixed { .. } => Reason::PartitionFixed,
-        Refusal::AliasNotFound { .. } => Reason::AliasNotFound,
-        Refusal::AliasExists { .. } => Reason::AliasExists,
-        Refusal::AliasCollectionConflict { .. } => Reason::AliasCollectionConflict,
-        Refusal::AliasLimit { .. } => Reason::AliasLimit,
-        Refusal::SessionNotFound { .. } => Reason::SessionNotFound,
-        Refusal::SessionFenced { .. } => Reason::SessionFenced,
-        Refusal::SessionLimit => Reason::SessionLimit,
-        Refusal::ClientUnknown { .. } => Reason::ClientUnknown,
-        Refusal::RequestForgotten { .. } => Reason::RequestForgotten,
-        Refusal::ClientAnswersLimit => Reason::ClientAnswersLimit,
-        Refusal::ClientLimit => Reason::ClientLimit,
-        Refusal::WorkerNotFound { .. } => Reason::WorkerNotFound,
-        Refusal::PartitionNotFound { .. } => Reason::PartitionNotFound,
-        Refusal::CollectionNotLoaded { .. } => Reason::CollectionNotLoaded,
-        Refusal::ReplicasTooFew { .. } => Reason::ReplicasTooFew,
-        Refusal::ReplicaNotFound { .. } => Reason::ReplicaNotFound,
-        Refusal::ResourceGroupNotFound { .. } => Reason::ResourceGroupNotFound,
-        Refusal::ResourceGroupExists { .. } => Reason::ResourceGroupExists,
-        Refusal::ResourceGroupNotEmpty { .. } => Reason::ResourceGroupNotEmpty,
-        Refusal::ResourceGroupIsDefault => Reason::ResourceGroupIsDefault,
-        Refusal::ResourceGroupLimit => Reason::ResourceGroupLimit,
-        Refusal::QueryNodeNotFound { .. } => Reason::QueryNodeNotFound,
-        Refusal::TransferredNodeLimit => Reason::TransferredNodeLimit,
-        Refusal::SegmentNotFound { .. } => Reason::SegmentNotFound,
-        Refusal::ChannelNotFound { .. } => Reason::ChannelNotFound,
-        Refusal::ChannelNotHeld { .. } => Reason::ChannelNotHeld,
-        Refusal::SegmentState { .. } => Reason::SegmentState,
-        Refusal::SegmentAssigned { .. } => Reason::SegmentAssigned,
-        Refusal::SegmentBehind { .. } => Reason::SegmentBehind,
-        Refusal::SegmentChanged { .. } => Reason::SegmentChanged,
-        Refusal::SegmentExists { .. } => Reason::SegmentExists,
-        Refusal::SegmentBinlogLimit { .. } => Reason::SegmentBinlogLimit,
-        Refusal::InvalidIndex { .. } => Reason::InvalidIndex,
-        Refusal::IndexNotFound { .. } => Reason::IndexNotFound,
-        Refusal::IndexExists { .. } => Reason::IndexExists,
-        Refusal::FeatureLevel { .. } => Reason::FeatureLevel,
+        Rejection::Coordinator(rejection) => coordinator_reason(rejection),
+        Rejection::InvalidParameter(_) => Reason::InvalidParameter,
+        Rejection::ClientUnknown { .. } => Reason::ClientUnknown,
+        Rejection::RequestBelowFloor { .. } => Reason::RequestForgotten,
+        Rejection::ClientResultsLimit => Reason::ClientAnswersLimit,
+        Rejection::ClientLimit => Reason::ClientLimit,
+        Rejection::FeatureLevel { .. } => Reason::FeatureLevel,
         // The coordinator API never produces these. The etcd API maps them to etcd's errors.
-        Refusal::KvCompacted { .. }
-        | Refusal::KvFutureRevision { .. }
-        | Refusal::KvKeyNotFound
-        | Refusal::KvLeaseNotFound { .. }
-        | Refusal::KvLeaseExists { .. }
-        | Refusal::KvLeaseLimit
-        | Refusal::KvAlarm { .. }
-        | Refusal::KvAuth { .. } => Reason::Unspecified,
+        Rejection::Kv(_) => Reason::Unspecified,
+    }
+}
+
+fn coordinator_reason(rejection: &CoordinatorRejection) -> v1::Reason {
+    use CoordinatorRejection as Cause;
+    use v1::Reason;
+    match rejection {
+        Cause::InvalidParameter(_) => Reason::InvalidParameter,
+        Cause::InvalidName { .. } => Reason::InvalidName,
+        Cause::InvalidSchema { .. } => Reason::InvalidSchema,
+        Cause::DatabaseNotFound { .. } => Reason::DatabaseNotFound,
+        Cause::DatabaseExists { .. } => Reason::DatabaseExists,
+        Cause::DatabaseNotEmpty { .. } => Reason::DatabaseNotEmpty,
+        Cause::DatabaseIsDefault => Reason::DatabaseIsDefault,
+        Cause::DatabaseLimit => Reason::DatabaseLimit,
+        Cause::CollectionNotFound { .. } | Cause::CollectionIdNotFound { .. } => Reason::CollectionNotFound,
+        Cause::CollectionExists { .. } => Reason::CollectionExists,
+        Cause::CollectionLimit => Reason::CollectionLimit,
+        Cause::CollectionAliasConflict { .. } => Reason::CollectionAliasConflict,
+        // The capacity limit is on shards times partitions, so reducing either helps.
+        Cause::PartitionLimit { .. } | Cause::CapacityLimit => Reason::PartitionLimit,
+        Cause::PartitionFixed { .. } => Reason::PartitionFixed,
+        Cause::AliasNotFound { .. } => Reason::AliasNotFound,
+        Cause::AliasExists { .. } => Reason::AliasExists,
+        Cause::AliasCollectionConflict { .. } => Reason::AliasCollectionConflict,
+        Cause::AliasLimit { .. } => Reason::AliasLimit,
+        Cause::SessionNotFound { .. } => Reason::SessionNotFound,
+        Cause::SessionFenced { .. } => Reason::SessionFenced,
+        Cause::SessionLimit => Reason::SessionLimit,
+        Cause::WorkerNotFound { .. } => Reason::WorkerNotFound,
+        Cause::PartitionNotFound { .. } => Reason::PartitionNotFound,
+        Cause::CollectionNotLoaded { .. } => Reason::CollectionNotLoaded,
+        Cause::ReplicasTooFew { .. } => Reason::ReplicasTooFew,
+        Cause::ReplicaNotFound { .. } => Reason::ReplicaNotFound,
+        Cause::ResourceGroupNotFound { .. } => Reason::ResourceGroupNotFound,
+        Cause::ResourceGroupExists { .. } => Reason::ResourceGroupExists,
+        Cause::ResourceGroupNotEmpty { .. } => Reason::ResourceGroupNotEmpty,
+        Cause::ResourceGroupIsDefault => Reason::ResourceGroupIsDefault,
+        Cause::ResourceGroupLimit => Reason::ResourceGroupLimit,
+        Cause::QueryNodeNotFound { .. } => Reason::QueryNodeNotFound,
+        Cause::TransferredNodeLimit => Reason::TransferredNodeLimit,
+        Cause::SegmentNotFound { .. } => Reason::SegmentNotFound,
+        Cause::ChannelNotFound { .. } => Reason::ChannelNotFound,
+        Cause::ChannelNotHeld { .. } => Reason::ChannelNotHeld,
+        Cause::SegmentState { .. } => Reason::SegmentState,
+        Cause::SegmentAssigned { .. } => Reason::SegmentAssigned,
+        Cause::SegmentBehind { .. } => Reason::SegmentBehind,
+        Cause::SegmentChanged { .. } => Reason::SegmentChanged,
+        Cause::SegmentExists { .. } => Reason::SegmentExists,
+        Cause::SegmentBinlogLimit { .. } => Reason::SegmentBinlogLimit,
+        Cause::InvalidIndex { .. } => Reason::InvalidIndex,
+        Cause::IndexNotFound { .. } => Reason::IndexNotFound,
+        Cause::IndexExists { .. } => Reason::IndexExists,
     }
 }
 

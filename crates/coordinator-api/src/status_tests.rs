@@ -1,11 +1,12 @@
 //! Tests the mapping of errors to gRPC statuses.
 
 use quorate_api::decode_detail;
-use quorate_replica::Leader;
-use quorate_replica::machine::{
+use quorate_coordinator::{
     AliasConflict, CollectionId, FixedPartition, IndexConflict, IndexRule, LeaseId, NameKind, NameRule,
-    ParameterRule, QueryReplicaId, SchemaRule, SegmentId, SegmentState,
+    QueryReplicaId, SchemaRule, SegmentId, SegmentState,
 };
+use quorate_replica::Leader;
+use quorate_state::{InvalidParameter, ParameterRule};
 use quorate_types::{ClientId, Epoch, LogTime, NodeId};
 use tonic::body::Body;
 
@@ -45,71 +46,71 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
     let segment = SegmentId(3);
     let cases = cases! {
         Code::NotFound => {
-            Refusal::PartitionNotFound { collection: n(), name: n() } => PartitionNotFound,
-            Refusal::ReplicaNotFound { collection: n(), id: QueryReplicaId(1) } => ReplicaNotFound,
-            Refusal::ResourceGroupNotFound { name: n() } => ResourceGroupNotFound,
-            Refusal::QueryNodeNotFound { name: n() } => QueryNodeNotFound,
-            Refusal::DatabaseNotFound { name: n() } => DatabaseNotFound,
-            Refusal::CollectionNotFound { database: n(), name: n() } => CollectionNotFound,
-            Refusal::CollectionIdNotFound { id: CollectionId(1) } => CollectionNotFound,
-            Refusal::AliasNotFound { database: n(), name: n() } => AliasNotFound,
-            Refusal::SessionNotFound { session, epoch } => SessionNotFound,
-            Refusal::SegmentNotFound { collection: CollectionId(1), segment } => SegmentNotFound,
-            Refusal::ChannelNotFound { collection: CollectionId(1), shard: 2 } => ChannelNotFound,
-            Refusal::IndexNotFound { collection: n(), name: n() } => IndexNotFound,
+            Rejection::Coordinator(CoordinatorRejection::PartitionNotFound { collection: n(), name: n() }) => PartitionNotFound,
+            Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound { collection: n(), id: QueryReplicaId(1) }) => ReplicaNotFound,
+            Rejection::Coordinator(CoordinatorRejection::ResourceGroupNotFound { name: n() }) => ResourceGroupNotFound,
+            Rejection::Coordinator(CoordinatorRejection::QueryNodeNotFound { name: n() }) => QueryNodeNotFound,
+            Rejection::Coordinator(CoordinatorRejection::DatabaseNotFound { name: n() }) => DatabaseNotFound,
+            Rejection::Coordinator(CoordinatorRejection::CollectionNotFound { database: n(), name: n() }) => CollectionNotFound,
+            Rejection::Coordinator(CoordinatorRejection::CollectionIdNotFound { id: CollectionId(1) }) => CollectionNotFound,
+            Rejection::Coordinator(CoordinatorRejection::AliasNotFound { database: n(), name: n() }) => AliasNotFound,
+            Rejection::Coordinator(CoordinatorRejection::SessionNotFound { session, epoch }) => SessionNotFound,
+            Rejection::Coordinator(CoordinatorRejection::SegmentNotFound { collection: CollectionId(1), segment }) => SegmentNotFound,
+            Rejection::Coordinator(CoordinatorRejection::ChannelNotFound { collection: CollectionId(1), shard: 2 }) => ChannelNotFound,
+            Rejection::Coordinator(CoordinatorRejection::IndexNotFound { collection: n(), name: n() }) => IndexNotFound,
         }
         Code::FailedPrecondition => {
-            Refusal::CollectionNotLoaded { collection: n() } => CollectionNotLoaded,
-            Refusal::ReplicasTooFew { collection: n(), resource_group: n(), replicas: 1 } => ReplicasTooFew,
-            Refusal::ResourceGroupNotEmpty { name: n() } => ResourceGroupNotEmpty,
-            Refusal::ResourceGroupIsDefault => ResourceGroupIsDefault,
-            Refusal::DatabaseNotEmpty { name: n() } => DatabaseNotEmpty,
-            Refusal::DatabaseIsDefault => DatabaseIsDefault,
-            Refusal::CollectionAliasConflict { database: n(), name: n(), why: AliasConflict::IsAlias } =>
+            Rejection::Coordinator(CoordinatorRejection::CollectionNotLoaded { collection: n() }) => CollectionNotLoaded,
+            Rejection::Coordinator(CoordinatorRejection::ReplicasTooFew { collection: n(), resource_group: n(), replicas: 1 }) => ReplicasTooFew,
+            Rejection::Coordinator(CoordinatorRejection::ResourceGroupNotEmpty { name: n() }) => ResourceGroupNotEmpty,
+            Rejection::Coordinator(CoordinatorRejection::ResourceGroupIsDefault) => ResourceGroupIsDefault,
+            Rejection::Coordinator(CoordinatorRejection::DatabaseNotEmpty { name: n() }) => DatabaseNotEmpty,
+            Rejection::Coordinator(CoordinatorRejection::DatabaseIsDefault) => DatabaseIsDefault,
+            Rejection::Coordinator(CoordinatorRejection::CollectionAliasConflict { database: n(), name: n(), why: AliasConflict::IsAlias }) =>
                 CollectionAliasConflict,
-            Refusal::PartitionFixed { collection: n(), name: n(), why: FixedPartition::Default } =>
+            Rejection::Coordinator(CoordinatorRejection::PartitionFixed { collection: n(), name: n(), why: FixedPartition::Default }) =>
                 PartitionFixed,
-            Refusal::AliasCollectionConflict { database: n(), name: n() } => AliasCollectionConflict,
-            Refusal::SegmentState { segment, is: SegmentState::Growing, wanted: SegmentState::Flushed } =>
+            Rejection::Coordinator(CoordinatorRejection::AliasCollectionConflict { database: n(), name: n() }) => AliasCollectionConflict,
+            Rejection::Coordinator(CoordinatorRejection::SegmentState { segment, is: SegmentState::Growing, wanted: SegmentState::Flushed }) =>
                 SegmentState,
-            Refusal::SegmentAssigned { segment, until: LogTime(2) } => SegmentAssigned,
-            Refusal::SegmentBehind { segment, checkpoint: 2 } => SegmentBehind,
-            Refusal::FeatureLevel { needs: 2, has: 1 } => FeatureLevel,
+            Rejection::Coordinator(CoordinatorRejection::SegmentAssigned { segment, until: LogTime(2) }) => SegmentAssigned,
+            Rejection::Coordinator(CoordinatorRejection::SegmentBehind { segment, checkpoint: 2 }) => SegmentBehind,
+            Rejection::FeatureLevel { needs: 2, has: 1 } => FeatureLevel,
         }
         Code::AlreadyExists => {
-            Refusal::ResourceGroupExists { name: n() } => ResourceGroupExists,
-            Refusal::DatabaseExists { name: n() } => DatabaseExists,
-            Refusal::CollectionExists { database: n(), name: n() } => CollectionExists,
-            Refusal::AliasExists { database: n(), name: n(), collection: n() } => AliasExists,
-            Refusal::SegmentExists { segment } => SegmentExists,
-            Refusal::IndexExists { collection: n(), name: n(), why: IndexConflict::NameTaken } => IndexExists,
+            Rejection::Coordinator(CoordinatorRejection::ResourceGroupExists { name: n() }) => ResourceGroupExists,
+            Rejection::Coordinator(CoordinatorRejection::DatabaseExists { name: n() }) => DatabaseExists,
+            Rejection::Coordinator(CoordinatorRejection::CollectionExists { database: n(), name: n() }) => CollectionExists,
+            Rejection::Coordinator(CoordinatorRejection::AliasExists { database: n(), name: n(), collection: n() }) => AliasExists,
+            Rejection::Coordinator(CoordinatorRejection::SegmentExists { segment }) => SegmentExists,
+            Rejection::Coordinator(CoordinatorRejection::IndexExists { collection: n(), name: n(), why: IndexConflict::NameTaken }) => IndexExists,
         }
         Code::ResourceExhausted => {
-            Refusal::ResourceGroupLimit => ResourceGroupLimit,
-            Refusal::TransferredNodeLimit => TransferredNodeLimit,
-            Refusal::DatabaseLimit => DatabaseLimit,
-            Refusal::CollectionLimit => CollectionLimit,
-            Refusal::PartitionLimit { collection: n() } => PartitionLimit,
-            Refusal::CapacityLimit => PartitionLimit,
-            Refusal::AliasLimit { collection: n() } => AliasLimit,
-            Refusal::SessionLimit => SessionLimit,
-            Refusal::ClientAnswersLimit => ClientAnswersLimit,
-            Refusal::ClientLimit => ClientLimit,
-            Refusal::SegmentBinlogLimit { segment } => SegmentBinlogLimit,
+            Rejection::Coordinator(CoordinatorRejection::ResourceGroupLimit) => ResourceGroupLimit,
+            Rejection::Coordinator(CoordinatorRejection::TransferredNodeLimit) => TransferredNodeLimit,
+            Rejection::Coordinator(CoordinatorRejection::DatabaseLimit) => DatabaseLimit,
+            Rejection::Coordinator(CoordinatorRejection::CollectionLimit) => CollectionLimit,
+            Rejection::Coordinator(CoordinatorRejection::PartitionLimit { collection: n() }) => PartitionLimit,
+            Rejection::Coordinator(CoordinatorRejection::CapacityLimit) => PartitionLimit,
+            Rejection::Coordinator(CoordinatorRejection::AliasLimit { collection: n() }) => AliasLimit,
+            Rejection::Coordinator(CoordinatorRejection::SessionLimit) => SessionLimit,
+            Rejection::ClientResultsLimit => ClientAnswersLimit,
+            Rejection::ClientLimit => ClientLimit,
+            Rejection::Coordinator(CoordinatorRejection::SegmentBinlogLimit { segment }) => SegmentBinlogLimit,
         }
         Code::InvalidArgument => {
-            Refusal::InvalidName { kind: NameKind::Alias, name: n(), rule: NameRule::Empty } => InvalidName,
-            Refusal::InvalidSchema { field: n(), rule: SchemaRule::NoVector } => InvalidSchema,
-            Refusal::InvalidParameter { parameter: n(), rule: ParameterRule::TooMany { max: 1 } } =>
+            Rejection::Coordinator(CoordinatorRejection::InvalidName { kind: NameKind::Alias, name: n(), rule: NameRule::Empty }) => InvalidName,
+            Rejection::Coordinator(CoordinatorRejection::InvalidSchema { field: n(), rule: SchemaRule::NoVector }) => InvalidSchema,
+            Rejection::InvalidParameter(InvalidParameter { parameter: n(), rule: ParameterRule::TooMany { max: 1 } }) =>
                 InvalidParameter,
-            Refusal::InvalidIndex { name: n(), rule: IndexRule::NoField } => InvalidIndex,
+            Rejection::Coordinator(CoordinatorRejection::InvalidIndex { name: n(), rule: IndexRule::NoField }) => InvalidIndex,
         }
         Code::Aborted => {
-            Refusal::SessionFenced { session, epoch } => SessionFenced,
-            Refusal::ClientUnknown { client: ClientId(1) } => ClientUnknown,
-            Refusal::RequestForgotten { sequence: 1, floor: 2 } => RequestForgotten,
-            Refusal::ChannelNotHeld { collection: CollectionId(1), shard: 2 } => ChannelNotHeld,
-            Refusal::SegmentChanged { segment } => SegmentChanged,
+            Rejection::Coordinator(CoordinatorRejection::SessionFenced { session, epoch }) => SessionFenced,
+            Rejection::ClientUnknown { client: ClientId(1) } => ClientUnknown,
+            Rejection::RequestBelowFloor { sequence: 1, floor: 2 } => RequestForgotten,
+            Rejection::Coordinator(CoordinatorRejection::ChannelNotHeld { collection: CollectionId(1), shard: 2 }) => ChannelNotHeld,
+            Rejection::Coordinator(CoordinatorRejection::SegmentChanged { segment }) => SegmentChanged,
         }
     };
     for (rejection, reason, code) in cases {
@@ -279,7 +280,11 @@ fn only_tonics_decoding_errors_get_a_detail() {
         (Status::out_of_range("too large"), Code::InvalidArgument, true),
         (Status::internal("failed to decode"), Code::InvalidArgument, true),
         (Status::unimplemented("no such call"), Code::Unimplemented, false),
-        (rejected(Refusal::SessionLimit), Code::ResourceExhausted, true),
+        (
+            rejected(Rejection::Coordinator(CoordinatorRejection::SessionLimit)),
+            Code::ResourceExhausted,
+            true,
+        ),
         (Status::not_found("no such service"), Code::NotFound, false),
     ];
     for (status, code, has_detail) in cases {
@@ -302,7 +307,7 @@ fn timestamp_errors_report_their_reason() {
     let cases = [
         (apart, "CLOCK_APART", "is 9000 days behind"),
         (
-            NoTimestamps::Refused(Refusal::FeatureLevel { needs: 5, has: 4 }),
+            NoTimestamps::Refused(Rejection::FeatureLevel { needs: 5, has: 4 }),
             "FEATURE_LEVEL",
             "this request needs feature level 5",
         ),

@@ -1,7 +1,7 @@
 //! What the `Cluster` and `Maintenance` services need from a replica in addition to [`ReplicaApi`].
 
 use bytes::Bytes;
-use quorate_replica::machine::{Command, Reply};
+use quorate_machine::{Command, Reply};
 use quorate_replica::{MemberChange, MemberError, Replica, Role, TransferError, Unavailable};
 use quorate_types::{Member, NodeId};
 use tokio::time::Instant;

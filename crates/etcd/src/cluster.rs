@@ -13,8 +13,9 @@ use quorate_api::etcdserverpb::{
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
     MemberUpdateResponse, ResponseHeader,
 };
+use quorate_kv::{KvAuthRule, KvCommand, KvReply, KvRequirement, NewMember};
+use quorate_machine::{Command, Reply};
 use quorate_replica::MemberChange;
-use quorate_replica::machine::{Command, KvAuthRule, KvNeed, NewMember, Reply};
 use quorate_types::{NodeId, Revision};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -79,7 +80,7 @@ impl<R: AdminApi> Cluster<R> {
         let credentials = Credentials::of(metadata);
         let required = self
             .guard
-            .require(&self.replica, &credentials, &KvNeed::Root, deadline);
+            .require(&self.replica, &credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
         self.local_members().await
     }
@@ -101,7 +102,7 @@ impl<R: AdminApi> Cluster<R> {
     /// Adds or moves an unstarted member. Returns its node id, and whether it existed before.
     async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
         match admin_api::propose_if_supported(&self.replica, command, deadline).await? {
-            Reply::PendingMemberChanged { node, existed } => Ok((node, existed)),
+            Reply::Kv(KvReply::PendingMemberChanged { node, existed }) => Ok((node, existed)),
             _ => Err(Status::internal("unexpected result of a membership change")),
         }
     }
@@ -128,7 +129,7 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
                     .await?,
             ),
             Addition::Unstarted(peer_address) => {
-                let command = Command::AddPendingMember(NewMember {
+                let command = Command::from(NewMember {
                     name: String::new(),
                     peer_address,
                     promote: !request.is_learner,
@@ -165,7 +166,7 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
         let peer_address = member::free_address(addresses, Some(node), &before).map_err(error::admin)?;
         let members = if before.is_unstarted(node) {
-            let command = Command::MovePendingMember { node, peer_address };
+            let command = Command::Kv(KvCommand::MovePendingMember { node, peer_address });
             let (_, existed) = self.change_unstarted(command, deadline).await?;
             if !existed {
                 return Err(error::admin(AdminError::MemberNotFound));
@@ -184,16 +185,22 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
         let deadline = deadline::of(request.metadata());
         if request.get_ref().linearizable {
             let required = async {
-                let checked = self
-                    .guard
-                    .require(&self.replica, &credentials, &KvNeed::Known, deadline);
+                let checked = self.guard.require(
+                    &self.replica,
+                    &credentials,
+                    &KvRequirement::Authenticated,
+                    deadline,
+                );
                 self.list_access.allow(checked.await)
             };
             Gate::of(&request).repeatable(required).await?;
         } else if !self.list_access.is_open {
-            let required = self
-                .guard
-                .require_local(&self.replica, &credentials, &KvNeed::Known, deadline);
+            let required = self.guard.require_local(
+                &self.replica,
+                &credentials,
+                &KvRequirement::Authenticated,
+                deadline,
+            );
             self.list_access.allow(required.await)?;
         }
         let members = self.local_members().await?.listed(self.scheme);

@@ -5,7 +5,8 @@
 //! error details and trailers of `quorate/v1` are not attached, because etcd's clients do not know them.
 
 use http::Response;
-use quorate_replica::machine::{KvAlarmKind, KvAuthRule, Refusal};
+use quorate_kv::{KvAlarmKind, KvAuthRule, KvRejection};
+use quorate_machine::Rejection;
 use quorate_replica::{MemberError, TransferError, Unavailable};
 use tonic::{Code, Status};
 
@@ -103,27 +104,33 @@ pub(crate) fn transfer(error: TransferError) -> Status {
 }
 
 /// The error for a request that the state machine rejected.
-pub(crate) fn rejected(rejection: Refusal) -> Status {
+pub(crate) fn rejected(rejection: Rejection) -> Status {
     match rejection {
-        Refusal::KvCompacted { .. } => compacted(),
-        Refusal::KvFutureRevision { .. } => {
+        Rejection::Kv(KvRejection::Compacted { .. }) => compacted(),
+        Rejection::Kv(KvRejection::FutureRevision { .. }) => {
             Status::out_of_range("etcdserver: mvcc: required revision is a future revision")
         }
-        Refusal::KvKeyNotFound => Status::invalid_argument("etcdserver: key not found"),
-        Refusal::KvLeaseNotFound { .. } => Status::not_found("etcdserver: requested lease not found"),
-        Refusal::KvLeaseExists { .. } => Status::failed_precondition("etcdserver: lease already exists"),
-        Refusal::KvAlarm {
+        Rejection::Kv(KvRejection::KeyNotFound) => Status::invalid_argument("etcdserver: key not found"),
+        Rejection::Kv(KvRejection::LeaseNotFound { .. }) => {
+            Status::not_found("etcdserver: requested lease not found")
+        }
+        Rejection::Kv(KvRejection::LeaseExists { .. }) => {
+            Status::failed_precondition("etcdserver: lease already exists")
+        }
+        Rejection::Kv(KvRejection::Alarm {
             kind: KvAlarmKind::NoSpace,
-        } => no_space(),
-        Refusal::KvAlarm {
+        }) => no_space(),
+        Rejection::Kv(KvRejection::Alarm {
             kind: KvAlarmKind::Corrupt,
-        } => Status::data_loss("etcdserver: corrupt cluster"),
-        Refusal::KvAuth { rule: violated } => rule(violated),
+        }) => Status::data_loss("etcdserver: corrupt cluster"),
+        Rejection::Kv(KvRejection::Auth { rule: violated }) => rule(violated),
         // Some member runs a release without etcd's keys.
-        Refusal::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
+        Rejection::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
         // The result for a forwarded write's request id was evicted, so the outcome is unknown.
-        Refusal::ClientUnknown { .. } | Refusal::RequestForgotten { .. } => timed_out(),
-        Refusal::ClientAnswersLimit | Refusal::ClientLimit | Refusal::KvLeaseLimit => too_many_requests(),
+        Rejection::ClientUnknown { .. } | Rejection::RequestBelowFloor { .. } => timed_out(),
+        Rejection::ClientResultsLimit | Rejection::ClientLimit | Rejection::Kv(KvRejection::LeaseLimit) => {
+            too_many_requests()
+        }
         // No etcd request causes a catalog rejection. etcd also passes unknown errors through.
         other => Status::unknown(other.to_string()),
     }

@@ -1,5 +1,6 @@
 //! Table tests of the mapping to etcd's error codes and messages.
 
+use quorate_coordinator::CoordinatorRejection;
 use quorate_replica::Leader;
 use quorate_types::{NodeId, Term};
 use tonic::Code::{
@@ -67,7 +68,7 @@ fn lock_and_election_errors() {
         "\"leader\" field must be provided",
     );
     check(
-        from_internal_call(rejected(Refusal::KvLeaseNotFound { lease: 7 })),
+        from_internal_call(rejected(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 }))),
         Unknown,
         "requested lease not found",
     );
@@ -208,33 +209,37 @@ fn membership_and_transfer_errors() {
 #[test]
 fn state_machine_rejection_errors() {
     check(
-        rejected(Refusal::KvCompacted { floor: 3 }),
+        rejected(Rejection::Kv(KvRejection::Compacted { floor: 3 })),
         OutOfRange,
         "mvcc: required revision has been compacted",
     );
     check(
-        rejected(Refusal::KvFutureRevision { revision: 9 }),
+        rejected(Rejection::Kv(KvRejection::FutureRevision { revision: 9 })),
         OutOfRange,
         "mvcc: required revision is a future revision",
     );
-    check(rejected(Refusal::KvKeyNotFound), InvalidArgument, "key not found");
     check(
-        rejected(Refusal::KvLeaseNotFound { lease: 7 }),
+        rejected(Rejection::Kv(KvRejection::KeyNotFound)),
+        InvalidArgument,
+        "key not found",
+    );
+    check(
+        rejected(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 })),
         NotFound,
         "requested lease not found",
     );
     check(
-        rejected(Refusal::KvLeaseExists { lease: 7 }),
+        rejected(Rejection::Kv(KvRejection::LeaseExists { lease: 7 })),
         FailedPrecondition,
         "lease already exists",
     );
     check(
-        rejected(Refusal::KvLeaseLimit),
+        rejected(Rejection::Kv(KvRejection::LeaseLimit)),
         ResourceExhausted,
         "too many requests",
     );
     check(
-        rejected(Refusal::RequestForgotten {
+        rejected(Rejection::RequestBelowFloor {
             sequence: 1,
             floor: 2,
         }),
@@ -242,11 +247,14 @@ fn state_machine_rejection_errors() {
         "request timed out",
     );
     check(
-        rejected(Refusal::ClientLimit),
+        rejected(Rejection::ClientLimit),
         ResourceExhausted,
         "too many requests",
     );
-    assert_eq!(rejected(Refusal::DatabaseLimit).code(), Unknown);
+    assert_eq!(
+        rejected(Rejection::Coordinator(CoordinatorRejection::DatabaseLimit)).code(),
+        Unknown
+    );
 }
 
 #[test]
@@ -310,7 +318,7 @@ fn tonics_decode_errors_get_the_messages_of_grpc_for_go() {
                 "grpc: failed to unmarshal the received message: wrong wire type",
             )),
         ),
-        (rejected(Refusal::KvCompacted { floor: 1 }), None),
+        (rejected(Rejection::Kv(KvRejection::Compacted { floor: 1 })), None),
         (Status::unimplemented(""), None),
     ];
     for (status, want) in cases {

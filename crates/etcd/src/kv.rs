@@ -7,7 +7,8 @@ use quorate_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
-use quorate_replica::machine::{Command, Image, KvNeed, KvRanged, KvReply, KvTxn, Reply};
+use quorate_kv::{KvCommand, KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply};
+use quorate_machine::{Command, Image, Reply};
 use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -77,7 +78,7 @@ impl<R: ReplicaApi> Kv<R> {
         &self,
         call: &Call,
         is_serializable: bool,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
     ) -> Result<Image, Status> {
         let image = self.image(is_serializable, call.deadline);
         // A serializable read must work without a leader, so it bypasses the gate.
@@ -96,10 +97,10 @@ impl<R: ReplicaApi> Kv<R> {
         &self,
         call: &Call,
         request: RangeRequest,
-    ) -> Result<(Revision, Built<KvRanged>), Status> {
+    ) -> Result<(Revision, Built<KvRangeResult>), Status> {
         let is_serializable = request.serializable;
         let range = convert::range(request).map_err(error::invalid)?;
-        let need = KvNeed::Read {
+        let need = KvRequirement::Read {
             key: &range.key,
             range_end: &range.range_end,
         };
@@ -122,9 +123,9 @@ impl<R: ReplicaApi> Kv<R> {
         call: &Call,
         is_serializable: bool,
         txn: &KvTxn,
-    ) -> Result<Built<KvReply>, Status> {
+    ) -> Result<Built<KvTxnReply>, Status> {
         let image = self
-            .permitted_image(call, is_serializable, &KvNeed::Txn(txn))
+            .permitted_image(call, is_serializable, &KvRequirement::Txn(txn))
             .await?;
         let read = |image: &Image| image.kv_read_txn(txn).map_err(error::rejected);
         if image.kv_txn_is_short(txn, SHORT_READ_KEYS) {
@@ -141,17 +142,17 @@ impl<R: ReplicaApi> Kv<R> {
         &self,
         call: &Call,
         command: Command,
-        whole: fn(&HeaderFields, KvReply) -> Option<M>,
-        encoded: fn(&HeaderFields, KvReply) -> Option<Encoded>,
+        whole: fn(&HeaderFields, KvTxnReply) -> Option<M>,
+        encoded: fn(&HeaderFields, KvTxnReply) -> Option<Encoded>,
     ) -> RpcResult<M> {
         let txn = match &command {
-            Command::Kv(txn) if txn.returns_rows() => Some(txn.clone()),
+            Command::Kv(KvCommand::Txn(txn)) if txn.returns_rows() => Some(txn.clone()),
             _ => None,
         };
         let result = self
             .guard
             .propose(&self.replica, &call.credentials, command, call.deadline);
-        let Reply::Kv(reply) = result.await? else {
+        let Reply::Kv(KvReply::Txn(reply)) = result.await? else {
             return Err(error::unexpected());
         };
         let (fields, revision) = (self.replica.header_fields(), reply.revision);
@@ -170,12 +171,12 @@ impl<R: ReplicaApi> Kv<R> {
     }
 
     /// Builds the rows that the state machine left out of a large result.
-    async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvReply) -> Result<Built<KvReply>, Status> {
+    async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvTxnReply) -> Result<Built<KvTxnReply>, Status> {
         let image = self.replica.local_image()?;
-        let (revision, command) = (reply.revision, Command::Kv(txn.clone()));
+        let (revision, command) = (reply.revision, Command::from(txn.clone()));
         let cost = |image: &Image| image.kv_applied_txn_cost(&txn, revision);
-        let complete = |image: &Image| match image.complete(&command, Ok(Reply::Kv(reply))) {
-            Some(Ok(Reply::Kv(reply))) => Ok(reply),
+        let complete = |image: &Image| match image.complete(&command, Ok(Reply::Kv(KvReply::Txn(reply)))) {
+            Some(Ok(Reply::Kv(KvReply::Txn(reply)))) => Ok(reply),
             _ => Err(error::invalid(Invalid::Compacted)),
         };
         self.responder
@@ -184,11 +185,11 @@ impl<R: ReplicaApi> Kv<R> {
     }
 }
 
-fn whole_txn(fields: &HeaderFields, reply: KvReply) -> Option<TxnResponse> {
+fn whole_txn(fields: &HeaderFields, reply: KvTxnReply) -> Option<TxnResponse> {
     Some(response::txn(fields, reply))
 }
 
-fn encoded_txn(fields: &HeaderFields, reply: KvReply) -> Option<Encoded> {
+fn encoded_txn(fields: &HeaderFields, reply: KvTxnReply) -> Option<Encoded> {
     Some(Encoded::txn(fields.header(reply.revision), reply.result))
 }
 
@@ -232,7 +233,7 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
         let call = Call::of(&request);
         let is_serializable = convert::is_serializable(request.get_ref());
         match convert::txn(request.into_inner(), self.limits).map_err(error::invalid)? {
-            Command::Kv(txn) if txn.is_read_only() => {
+            Command::Kv(KvCommand::Txn(txn)) if txn.is_read_only() => {
                 let built = self.read_txn(&call, is_serializable, &txn).await?;
                 let fields = self.replica.header_fields();
                 let (whole, encoded) = (
@@ -255,7 +256,7 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
         let credentials = Credentials::of(request.metadata());
         let required = self
             .guard
-            .require(&self.replica, &credentials, &KvNeed::Root, deadline);
+            .require(&self.replica, &credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
         let command = convert::compaction(request.into_inner()).map_err(error::invalid)?;
         if credentials.has_request_id() {

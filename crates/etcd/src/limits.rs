@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_replica::machine::KV_NESTING_MAX;
+use quorate_kv::KV_NESTING_MAX;
 use quorate_types::limits::COMMAND_BYTES_MAX;
 
 /// The default limit on the encoded size of a write request. [`crate::Settings`] can override it.

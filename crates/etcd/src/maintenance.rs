@@ -16,8 +16,9 @@ use quorate_api::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
+use quorate_kv::{KvAlarm, KvCommand, KvHash, KvReply, KvRequirement};
+use quorate_machine::{Command, Image, Reply};
 use quorate_replica::Unavailable;
-use quorate_replica::machine::{Command, Image, KvAlarm, KvHash, KvNeed, Reply};
 use quorate_types::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
@@ -51,7 +52,7 @@ impl<R: AdminApi> Maintenance<R> {
     }
 
     /// Checks the caller against the current state.
-    async fn require(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
+    async fn require(&self, metadata: &MetadataMap, need: KvRequirement<'_>) -> Result<(), Denied> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
             .require(&self.replica, &credentials, &need, deadline)
@@ -59,7 +60,7 @@ impl<R: AdminApi> Maintenance<R> {
     }
 
     /// Checks the caller against the local state.
-    async fn require_local(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
+    async fn require_local(&self, metadata: &MetadataMap, need: KvRequirement<'_>) -> Result<(), Denied> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
             .require_local(&self.replica, &credentials, &need, deadline)
@@ -74,7 +75,7 @@ impl<R: AdminApi> Maintenance<R> {
         let image = recent.map_err(error::unavailable)?.image;
         let admitted = self
             .guard
-            .admit(&self.replica, image, &credentials, &KvNeed::Root, deadline)
+            .admit(&self.replica, image, &credentials, &KvRequirement::Root, deadline)
             .await;
         admitted.map(|(image, _)| image).map_err(error::denied_as_unknown)
     }
@@ -94,11 +95,11 @@ impl<R: AdminApi> Maintenance<R> {
         if !active && !self.replica.local_image()?.kv_alarms().contains(&alarm) {
             return Ok(None);
         }
-        let command = Command::SetKvAlarm { alarm, active };
+        let command = Command::Kv(KvCommand::SetAlarm { alarm, active });
         let reply = admin_api::propose_if_supported(&self.replica, command, deadline).await?;
         let (kind, member) = (alarm.kind, alarm.member);
         tracing::warn!(%kind, member, "a client {} an alarm", if active { "raised" } else { "cleared" });
-        Ok((active || reply == Reply::KvAlarmSet { was_active: true }).then_some(alarm))
+        Ok((active || reply == Reply::Kv(KvReply::AlarmSet { was_active: true })).then_some(alarm))
     }
 }
 
@@ -106,8 +107,8 @@ impl<R: AdminApi> Maintenance<R> {
 impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     async fn alarm(&self, request: Request<AlarmRequest>) -> RpcResult<AlarmResponse> {
         let need = match request.get_ref().action() {
-            AlarmAction::Get => KvNeed::Known,
-            AlarmAction::Activate | AlarmAction::Deactivate => KvNeed::Root,
+            AlarmAction::Get => KvRequirement::Authenticated,
+            AlarmAction::Activate | AlarmAction::Deactivate => KvRequirement::Root,
         };
         let required = self.require(request.metadata(), need).await;
         required.map_err(error::denied)?;
@@ -136,7 +137,9 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> RpcResult<StatusResponse> {
-        let required = self.require_local(request.metadata(), KvNeed::Known).await;
+        let required = self
+            .require_local(request.metadata(), KvRequirement::Authenticated)
+            .await;
         required.map_err(error::denied)?;
         let image = self.replica.local_image()?;
         let header = self.replica.header(image.kv_revision());
@@ -182,7 +185,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         let deadline = deadline::of(request.metadata());
-        let required = self.require(request.metadata(), KvNeed::Root).await;
+        let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(snapshot_error)?;
         let permit = Arc::clone(&self.snapshots).try_acquire_owned();
         let permit = permit.map_err(|_| error::too_many_requests())?;
@@ -190,7 +193,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         let file = file.map_err(Denied::Unavailable).map_err(snapshot_error)?;
         // Authentication may have been enabled since the first check, and the file would then hold the token
         // secret.
-        let required = self.require_local(request.metadata(), KvNeed::Root).await;
+        let required = self.require_local(request.metadata(), KvRequirement::Root).await;
         required.map_err(snapshot_error)?;
         let chunks = stream::unfold(
             SnapshotTransfer {
@@ -206,7 +209,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> RpcResult<MoveLeaderResponse> {
-        let required = self.require(request.metadata(), KvNeed::Root).await;
+        let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(error::denied)?;
         let (deadline, to) = (
             deadline::of(request.metadata()),
@@ -229,7 +232,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     }
 
     async fn downgrade(&self, request: Request<DowngradeRequest>) -> RpcResult<DowngradeResponse> {
-        let required = self.require(request.metadata(), KvNeed::Root).await;
+        let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(error::denied)?;
         let rejection = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
         Err(error::admin(rejection))

@@ -1,7 +1,7 @@
 //! Why a service rejects a request. [`crate::error`] gives each reason etcd's code and message.
 
+use quorate_kv::KvAuthRule;
 use quorate_replica::Unavailable;
-use quorate_replica::machine::KvAuthRule;
 
 /// Why a request is malformed. Nothing was executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,8 @@
 //! It is a small trait, so that tests can run the services on an in-memory state machine.
 
 use quorate_api::etcdserverpb::ResponseHeader;
-use quorate_replica::machine::{Command, Image, Outcome, Reply, RequestId};
+use quorate_kv::KvCommand;
+use quorate_machine::{Command, Image, Outcome, Reply, RequestId};
 use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
 use quorate_types::Revision;
 use tokio::sync::watch;
@@ -104,7 +105,7 @@ pub(crate) async fn propose<R: ReplicaApi>(
     command: Command,
     deadline: Instant,
 ) -> Result<Reply, Status> {
-    if command.grows_kv() && replica.space().is_full() {
+    if command.as_kv().is_some_and(KvCommand::grows_store) && replica.space().is_full() {
         return Err(error::no_space());
     }
     let result = replica.propose(command, deadline).await;

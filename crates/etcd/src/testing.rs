@@ -14,8 +14,10 @@ use quorate_api::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
     TxnRequest,
 };
-use quorate_replica::machine::{Command, FEATURE_LEVEL_MAX, Image, Machine, Outcome, RequestId};
+use quorate_kv::KvCommand;
+use quorate_machine::{Command, Image, Machine, Outcome, RequestId};
 use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -250,12 +252,12 @@ impl TestReplica {
         self.apply_all(
             leases
                 .iter()
-                .map(|&lease| Command::GrantKvLease { lease, ttl_s: 60 }),
+                .map(|&lease| Command::Kv(KvCommand::GrantLease { lease, ttl_s: 60 })),
         );
     }
 
     pub(crate) fn compact(&self, revision: u64) {
-        self.apply_all([Command::CompactKv { revision }]);
+        self.apply_all([Command::Kv(KvCommand::Compact { revision })]);
     }
 
     /// Executes a command, and announces the new revision.

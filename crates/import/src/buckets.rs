@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
-use quorate_machine::{Image, KV_ROOT, KvImport};
+use quorate_kv::{KV_ROOT, KvImport};
+use quorate_machine::Image;
 use quorate_types::Revision;
 
 use crate::bolt::{Bolt, Bucket};
@@ -106,7 +107,7 @@ pub(crate) fn read<R: Read + Seek>(
         summary.alarms += 1;
         Ok(())
     })?;
-    Ok((import.finish(), summary))
+    Ok((Image::imported(import), summary))
 }
 
 fn read_auth<R: Read + Seek>(database: &mut Database<R>, import: &mut KvImport) -> Result<(), ImportError> {

@@ -4,7 +4,9 @@ use std::io::{self, Read, Seek, Write};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_machine::{Image, KeyRow, KvAccess, KvPasswordKind, KvPermission, KvRange, KvUser, Row};
+use quorate_kv::{KeyRow, KvAccess, KvPasswordKind, KvPermission, KvRange, KvUser};
+use quorate_machine::Image;
+use quorate_state::Row;
 use quorate_types::Revision;
 
 use crate::bolt_writer::{BoltWriter, Entry};

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_machine::{KvAccess, KvPassword, KvPermission, KvUser, Row};
+use quorate_kv::{KvAccess, KvPassword, KvPermission, KvUser};
+use quorate_state::Row;
 use quorate_types::Revision;
 use quorate_types::limits::{KV_BCRYPT_COST_MAX, KV_LEASE_TTL_S_MAX, KV_RESTORED_REVISION_MAX};
 

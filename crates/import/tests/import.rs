@@ -7,10 +7,11 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use quorate_import::{Checksum, EtcdSnapshot, ImportError, export, read};
-use quorate_machine::{
-    Command, Image, KvAccess, KvAuthChange, KvImport, KvPassword, KvPasswordKind, KvRange, KvSecret, KvUser,
-    Machine, Refusal, Row,
+use quorate_kv::{
+    KvAccess, KvAuthChange, KvImport, KvPassword, KvPasswordKind, KvRange, KvRejection, KvSecret, KvUser,
 };
+use quorate_machine::{Command, Image, Machine, Rejection};
+use quorate_state::Row;
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 use quorate_types::{Index, Revision};
 
@@ -34,7 +35,7 @@ fn restarted(image: &Image) -> Machine {
 }
 
 /// The value, create revision, mod revision and version.
-fn get(image: &Image, key: &'static str, revision: u64) -> Result<Option<(Bytes, u64, u64, u64)>, Refusal> {
+fn get(image: &Image, key: &'static str, revision: u64) -> Result<Option<(Bytes, u64, u64, u64)>, Rejection> {
     let range = KvRange {
         key: Bytes::from(key),
         revision,
@@ -90,7 +91,10 @@ fn keys_and_history_carry_over() {
             assert_eq!(get(&image, key, revision), Ok(want), "{key} at {revision}");
         }
         assert_eq!(get(&image, "large", 0).unwrap().unwrap().0, vec![b'x'; 6_000]);
-        assert_eq!(get(&image, "old", 5), Err(Refusal::KvCompacted { floor: 6 }));
+        assert_eq!(
+            get(&image, "old", 5),
+            Err(Rejection::Kv(KvRejection::Compacted { floor: 6 }))
+        );
 
         let history: Vec<_> = image.kv_history(Revision(7)).unwrap().collect();
         let sizes: Vec<_> = history
@@ -161,7 +165,7 @@ fn the_token_secret_is_not_in_the_file_and_is_set_once() {
     assert_eq!(machine.image().kv_auth().secret(), None);
     let secret = |byte| KvSecret(Bytes::from(vec![byte; 32]));
     for (index, byte) in [(2, 1), (3, 2)] {
-        let command = Command::KvAuth(KvAuthChange::InitSecret { secret: secret(byte) });
+        let command = Command::from(KvAuthChange::InitSecret { secret: secret(byte) });
         let applied = machine.apply(Index(index), &command.encode(0, None)).unwrap();
         assert!(applied.outcome.is_ok());
         assert_eq!(machine.image().kv_auth().secret(), Some(&secret(1)));
@@ -330,7 +334,7 @@ fn generated(keys: u64, value_bytes: usize, compacted: u64) -> Image {
     import.lease(-5, 60);
     import.lease(5, 9);
     import.auth(false, 1);
-    import.finish()
+    Image::imported(import)
 }
 
 #[test]
@@ -367,7 +371,7 @@ fn a_password_that_is_not_bcrypt_is_reported_and_matches_nothing() {
     };
     let mut import = KvImport::new(Revision(0));
     import.user("alice".to_owned(), user);
-    let (after, lost_passwords) = round_trip(&import.finish());
+    let (after, lost_passwords) = round_trip(&Image::imported(import));
     assert_eq!(lost_passwords, ["alice"]);
     assert_eq!(after.kv_auth().user("alice"), Some(&KvUser::default()));
 }

@@ -24,14 +24,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use quorate_format::v1;
+use quorate_state::{DigestInput, InvalidParameter, ShapeRule, stored_struct};
 use quorate_types::limits::{
     CLIENT_IDLE_MS, CLIENT_RESULTS_MAX, CLIENTS_MAX, CLIENTS_OVERSHOOT_MAX, EVICTIONS_PER_COMMAND_MAX,
 };
 use quorate_types::{ClientId, LogTime};
 
-use crate::command::RequestId;
-use crate::digest;
-use crate::refusal::{Refusal, ShapeRule};
+use crate::rejection::Rejection;
 use crate::reply::Reply;
 
 /// A client that the leader has selected for eviction.
@@ -52,7 +52,7 @@ pub(crate) struct Client {
     /// Log time of its last write, or of its registration.
     pub(crate) last_used: LogTime,
     /// The cached results by sequence number. All are at or above the floor.
-    pub(crate) answers: OrdMap<u64, Bytes>,
+    pub(crate) results: OrdMap<u64, Bytes>,
 }
 
 /// What to do with a request.
@@ -62,7 +62,7 @@ pub(crate) enum Admission {
     /// The request is a duplicate, and this is its cached result.
     Replay(Bytes),
     /// The request must not be executed, and no cached result is available.
-    Reject(Refusal),
+    Reject(Rejection),
 }
 
 /// The registered clients and their cached results.
@@ -73,7 +73,7 @@ pub(crate) struct Clients {
     retired: OrdMap<u64, ClientId>,
     retired_ids: OrdMap<ClientId, u64>,
     /// The number of cached results of all clients.
-    answers: usize,
+    results: usize,
     /// The wrapping sum of the digests of clients, cached results and evicted ids.
     digest: u128,
 }
@@ -84,8 +84,8 @@ impl Clients {
     }
 
     /// The number of cached results of all clients.
-    pub(crate) fn answers(&self) -> usize {
-        self.answers
+    pub(crate) fn results(&self) -> usize {
+        self.results
     }
 
     pub(crate) fn digest(&self) -> u128 {
@@ -117,22 +117,22 @@ impl Clients {
     }
 
     /// Registers a client. Idempotent.
-    pub(crate) fn register(&mut self, id: ClientId, log_time: LogTime) -> Result<Reply, Refusal> {
+    pub(crate) fn register(&mut self, id: ClientId, log_time: LogTime) -> Result<Reply, Rejection> {
         if self.clients.contains_key(&id) {
             return Ok(Reply::ClientRegistered);
         }
         if self.retired_ids.contains_key(&id) {
-            return Err(Refusal::ClientUnknown { client: id });
+            return Err(Rejection::ClientUnknown { client: id });
         }
         if self.clients.len() >= CLIENTS_MAX + CLIENTS_OVERSHOOT_MAX {
-            return Err(Refusal::ClientLimit);
+            return Err(Rejection::ClientLimit);
         }
         self.insert(id, 0, log_time);
         Ok(Reply::ClientRegistered)
     }
 
     /// Evicts those of `clients` that have not written since the leader selected them.
-    pub(crate) fn evict(&mut self, clients: &[IdleClient]) -> Result<Reply, Refusal> {
+    pub(crate) fn evict(&mut self, clients: &[IdleClient]) -> Result<Reply, Rejection> {
         let mut count = 0;
         for idle in clients {
             let id = idle.client;
@@ -144,10 +144,10 @@ impl Clients {
                 continue;
             };
             self.clients.remove(&id);
-            self.answers -= client.answers.len();
+            self.results -= client.results.len();
             self.subtract(digest_of(id, &client));
-            for (sequence, answer) in &client.answers {
-                self.subtract(digest::answer(id, *sequence, answer));
+            for (sequence, result) in &client.results {
+                self.subtract(result_digest(id, *sequence, result));
             }
             self.retire(id);
             count += 1;
@@ -182,35 +182,37 @@ impl Clients {
             floor,
         } = request;
         let Some(client) = self.get(id) else {
-            return Admission::Reject(Refusal::ClientUnknown { client: id });
+            return Admission::Reject(Rejection::ClientUnknown { client: id });
         };
         if sequence == 0 {
-            return Admission::Reject(Refusal::shape("request.sequence", ShapeRule::Empty));
+            return Admission::Reject(InvalidParameter::shape("request.sequence", ShapeRule::Empty).into());
         }
         if floor > sequence {
-            return Admission::Reject(Refusal::shape("request.floor", ShapeRule::AboveSequence));
+            return Admission::Reject(
+                InvalidParameter::shape("request.floor", ShapeRule::AboveSequence).into(),
+            );
         }
         if sequence < client.floor {
             let floor = client.floor;
-            return Admission::Reject(Refusal::RequestForgotten { sequence, floor });
+            return Admission::Reject(Rejection::RequestBelowFloor { sequence, floor });
         }
-        if let Some(answer) = client.answers.get(&sequence) {
-            return Admission::Replay(answer.clone());
+        if let Some(result) = client.results.get(&sequence) {
+            return Admission::Replay(result.clone());
         }
         let frees_some = client
-            .answers
+            .results
             .get_min()
             .is_some_and(|(oldest, _)| *oldest < floor);
-        if client.answers.len() >= CLIENT_RESULTS_MAX && !frees_some {
-            return Admission::Reject(Refusal::ClientAnswersLimit);
+        if client.results.len() >= CLIENT_RESULTS_MAX && !frees_some {
+            return Admission::Reject(Rejection::ClientResultsLimit);
         }
         Admission::Execute
     }
 
     /// Caches the result of an executed request. Does nothing if the request evicted its own client.
-    pub(crate) fn cache_result(&mut self, request: &RequestId, answer: Bytes, log_time: LogTime) {
+    pub(crate) fn cache_result(&mut self, request: &RequestId, result: Bytes, log_time: LogTime) {
         self.touch(request, log_time);
-        self.insert_result(request.client, request.sequence, answer);
+        self.insert_result(request.client, request.sequence, result);
     }
 
     /// Records the client's activity, and discards the results that it has acknowledged.
@@ -224,17 +226,17 @@ impl Clients {
         client.floor = client.floor.max(request.floor);
         client.last_used = log_time;
         let new_digest = digest_of(id, client);
-        while let Some((&oldest, answer)) = client
-            .answers
+        while let Some((&oldest, result)) = client
+            .results
             .get_min()
-            .map(|(oldest, answer)| (oldest, answer.clone()))
+            .map(|(oldest, result)| (oldest, result.clone()))
         {
             if oldest >= client.floor {
                 break;
             }
-            removed_digest = removed_digest.wrapping_add(digest::answer(id, oldest, &answer));
-            client.answers.remove(&oldest);
-            self.answers -= 1;
+            removed_digest = removed_digest.wrapping_add(result_digest(id, oldest, &result));
+            client.results.remove(&oldest);
+            self.results -= 1;
         }
         self.subtract(removed_digest);
         self.add(new_digest);
@@ -245,20 +247,20 @@ impl Clients {
         let client = Client {
             floor,
             last_used,
-            answers: OrdMap::new(),
+            results: OrdMap::new(),
         };
         self.add(digest_of(id, &client));
         self.clients.insert(id, Arc::new(client));
     }
 
     /// Adds a cached result. Returns `false` if the client is unknown.
-    pub(crate) fn insert_result(&mut self, id: ClientId, sequence: u64, answer: Bytes) -> bool {
-        let sum = digest::answer(id, sequence, &answer);
+    pub(crate) fn insert_result(&mut self, id: ClientId, sequence: u64, result: Bytes) -> bool {
+        let sum = result_digest(id, sequence, &result);
         let Some(client) = self.clients.get_mut(&id) else {
             return false;
         };
-        Arc::make_mut(client).answers.insert(sequence, answer);
-        self.answers += 1;
+        Arc::make_mut(client).results.insert(sequence, result);
+        self.results += 1;
         self.add(sum);
         true
     }
@@ -268,24 +270,24 @@ impl Clients {
         let order = self.retired.get_max().map_or(0, |(last, _)| last + 1);
         self.retired.insert(order, id);
         self.retired_ids.insert(id, order);
-        self.add(digest::retired(id));
+        self.add(retired_digest(id));
         if self.retired.len() <= CLIENTS_MAX {
             return;
         }
         if let Some(&(oldest, oldest_id)) = self.retired.get_min() {
             self.retired.remove(&oldest);
             self.retired_ids.remove(&oldest_id);
-            self.subtract(digest::retired(oldest_id));
+            self.subtract(retired_digest(oldest_id));
         }
     }
 
     pub(crate) fn recomputed_digest(&self) -> u128 {
         let clients = self.iter().flat_map(|(id, client)| {
-            let answers = client.answers.iter();
-            let answers = answers.map(move |(sequence, answer)| digest::answer(id, *sequence, answer));
-            answers.chain([digest_of(id, client)])
+            let results = client.results.iter();
+            let results = results.map(move |(sequence, result)| result_digest(id, *sequence, result));
+            results.chain([digest_of(id, client)])
         });
-        let retired = self.retired().map(digest::retired);
+        let retired = self.retired().map(retired_digest);
         clients.chain(retired).fold(0, u128::wrapping_add)
     }
 
@@ -299,14 +301,57 @@ impl Clients {
 }
 
 fn digest_of(id: ClientId, client: &Client) -> u128 {
-    digest::client(id, client.floor, client.last_used.0)
+    client_digest(id, client.floor, client.last_used.0)
+}
+
+/// Identifies one write of one client, so that it is applied at most once however often it is proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId {
+    /// A registered client.
+    pub client: ClientId,
+    /// The client's sequence number for the write, starting at 1.
+    pub sequence: u64,
+    /// The client has received the results of all requests below this sequence number.
+    pub floor: u64,
+}
+
+/// A registered client, without its cached results.
+fn client_digest(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
+    DigestInput::new(b'c', 32)
+        .wide(id.0)
+        .number(floor)
+        .number(last_used_ms)
+        .digest()
+}
+
+/// A cached result.
+fn result_digest(id: ClientId, sequence: u64, result: &[u8]) -> u128 {
+    DigestInput::new(b'a', 32 + result.len())
+        .wide(id.0)
+        .number(sequence)
+        .bytes(result)
+        .digest()
+}
+
+/// A recently evicted client.
+fn retired_digest(id: ClientId) -> u128 {
+    DigestInput::new(b'e', 16).wide(id.0).digest()
+}
+
+stored_struct! {
+    IdleClient <=> v1::IdleClient { client; last_used_ms: last_used }
+    RequestId <=> v1::RequestId { client, sequence, floor }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_coordinator::AllocId;
+
     use super::*;
-    use crate::command::{AllocId, Command};
-    use crate::fixture::{Log, create, drop, format_outcome};
+    use crate::command::Command;
+    use crate::fixture::Log;
+    use crate::fixture::{create, create_with, drop_named, format_outcome};
+    use crate::machine::Machine;
     use crate::reply::Outcome;
 
     const C: ClientId = ClientId(0xc);
@@ -332,7 +377,7 @@ mod tests {
     }
 
     fn ids(log: &mut Log, sequence: u64, floor: u64) -> Outcome {
-        let command = Command::AllocId(AllocId { count: 1 });
+        let command = Command::from(AllocId { count: 1 });
         log.apply_at(0, request(sequence, floor), &command).outcome
     }
 
@@ -354,21 +399,21 @@ mod tests {
     fn result_is_cached_until_it_is_acknowledged() {
         let mut log = registered();
         let first = ids(&mut log, 1, 1);
-        assert_eq!(log.machine.image().remembered(C, 1), Some(first));
-        assert_eq!(log.machine.image().remembered(C, 2), None);
-        assert_eq!(log.machine.image().remembered(ClientId(1), 1), None);
+        assert_eq!(log.machine.image().cached_result(C, 1), Some(first));
+        assert_eq!(log.machine.image().cached_result(C, 2), None);
+        assert_eq!(log.machine.image().cached_result(ClientId(1), 1), None);
         assert!(ids(&mut log, 2, 2).is_ok());
-        assert_eq!(log.machine.image().remembered(C, 1), None, "below the floor");
+        assert_eq!(log.machine.image().cached_result(C, 1), None, "below the floor");
     }
 
     #[test]
     fn rejected_request_stays_rejected_after_the_cause_is_gone() {
         let mut log = registered();
         assert!(log.apply(&create("books")).is_ok());
-        let other = crate::fixture::create_with("books", |create| create.shards = 2);
+        let other = create_with("books", |create| create.shards = 2);
         let (rejection, replayed) = send(&mut log, 1, 1, &other);
         assert!(rejection.contains("already") && !replayed);
-        assert!(log.apply(&drop("books")).is_ok());
+        assert!(log.apply(&drop_named("books")).is_ok());
         assert_eq!(send(&mut log, 1, 1, &other), (rejection, true));
         assert!(!log.machine.image().has_collection("", "books"));
     }
@@ -382,10 +427,10 @@ mod tests {
         assert_eq!(log.machine.image().counts().answers, 3);
         assert!(ids(&mut log, 4, 3).is_ok());
         assert_eq!(log.machine.image().counts().answers, 2);
-        let forgotten = "request 2 is below the floor 3 that its client has acknowledged; its cached result was discarded";
+        let below_floor = "request 2 is below the floor 3 that its client has acknowledged; its cached result was discarded";
         assert_eq!(
             send(&mut log, 2, 1, &create("books")),
-            (forgotten.to_owned(), false)
+            (below_floor.to_owned(), false)
         );
         assert!(
             send(&mut log, 3, 1, &create("books")).1,
@@ -405,15 +450,15 @@ mod tests {
     #[test]
     fn largest_sequence_number_survives_a_snapshot() {
         let mut log = registered();
-        let answer = ids(&mut log, u64::MAX, u64::MAX);
-        assert!(answer.is_ok());
+        let result = ids(&mut log, u64::MAX, u64::MAX);
+        assert!(result.is_ok());
         let records = log
             .machine
             .image()
             .snapshot_records()
             .map(Ok::<_, std::convert::Infallible>);
-        log.machine = crate::Machine::restore(records).expect("just written");
-        assert_eq!(ids(&mut log, u64::MAX, 0), answer);
+        log.machine = Machine::restore(records).expect("just written");
+        assert_eq!(ids(&mut log, u64::MAX, 0), result);
     }
 
     #[test]
@@ -469,8 +514,8 @@ mod tests {
         let counts = log.machine.image().counts();
         assert_eq!((counts.clients, counts.answers), (0, 0));
         let register = Command::RegisterClient { client: C };
-        assert_eq!(log.apply(&register), Err(Refusal::ClientUnknown { client: C }));
-        assert_eq!(ids(&mut log, 1, 1), Err(Refusal::ClientUnknown { client: C }));
+        assert_eq!(log.apply(&register), Err(Rejection::ClientUnknown { client: C }));
+        assert_eq!(ids(&mut log, 1, 1), Err(Rejection::ClientUnknown { client: C }));
     }
 
     #[test]
@@ -492,7 +537,7 @@ mod tests {
             client: C,
             last_used: log.machine.image().log_time(),
         }];
-        let ids = Command::AllocId(AllocId { count: 1 });
+        let ids = Command::from(AllocId { count: 1 });
         assert!(log.apply_at(5_000, request(1, 1), &ids).outcome.is_ok());
         let evict = Command::EvictClients { clients };
         assert_eq!(log.apply(&evict), Ok(Reply::ClientsEvicted { count: 0 }));
@@ -506,9 +551,9 @@ mod tests {
         for sequence in 1..=max {
             assert!(ids(&mut log, sequence, 1).is_ok());
         }
-        assert_eq!(ids(&mut log, max + 1, 1), Err(Refusal::ClientAnswersLimit));
+        assert_eq!(ids(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
         assert!(ids(&mut log, 7, 1).is_ok(), "a duplicate gets its result");
-        assert_eq!(ids(&mut log, max + 1, 1), Err(Refusal::ClientAnswersLimit));
+        assert_eq!(ids(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
         assert!(ids(&mut log, max + 1, 2).is_ok());
         assert_eq!(log.machine.image().counts().answers, max);
     }
@@ -528,7 +573,7 @@ mod tests {
             assert!(clients.register(ClientId(number), LogTime(5)).is_ok());
         }
         let one_more = clients.register(ClientId(u128::MAX), LogTime(5));
-        assert_eq!(one_more, Err(Refusal::ClientLimit));
+        assert_eq!(one_more, Err(Rejection::ClientLimit));
         let mut evicted = 0;
         loop {
             let batch = clients.to_evict(LogTime(6));

@@ -1,13 +1,15 @@
-//! Encodes and decodes log entries. An entry that a newer release wrote is a [`Fault`], never a guess.
+//! Encodes and decodes log entries. An entry that a newer release wrote is an [`ApplyError`], never a guess.
 
 use bytes::Bytes;
 use quorate_format::{envelope, v1};
+use quorate_kv::KvCaller;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
+use quorate_state::stored::Stored;
 use quorate_types::Index;
 
-use crate::command::{Command, RequestId};
-use crate::fault::Fault;
-use crate::stored::Stored;
-use crate::user::KvCaller;
+use crate::clients::RequestId;
+use crate::command::Command;
+use crate::error::{ApplyError, check_known};
 
 /// A decoded entry.
 pub(crate) struct Entry {
@@ -17,24 +19,40 @@ pub(crate) struct Entry {
     pub(crate) command: Command,
 }
 
-pub(crate) fn encode(command: &Command, stamp_ms: u64, request: Option<RequestId>) -> Bytes {
-    envelope::seal(&v1::Entry {
-        stamp_ms,
-        feature_level: command.feature_level(),
-        by: match command {
-            Command::By(caller, _) => caller.to_stored(),
-            _ => None,
-        },
-        request: request.to_stored(),
-        command: command.to_stored(),
-    })
+impl Command {
+    /// Encodes a log entry: the command, the proposer's clock and an optional request id. The proposer must
+    /// check that the entry is not too large for the log.
+    #[must_use]
+    pub fn encode(&self, stamp_ms: u64, request: Option<RequestId>) -> Bytes {
+        envelope::seal(&v1::Entry {
+            stamp_ms,
+            feature_level: self.feature_level(),
+            by: match self {
+                Command::AsUser(caller, _) => caller.to_stored(),
+                _ => None,
+            },
+            request: request.to_stored(),
+            command: self.to_stored(),
+        })
+    }
+
+    /// Decodes what [`Self::encode`] wrote, except for the timestamp. Returns `None` if the bytes are invalid
+    /// or this build cannot apply them. In the log, such an entry would stop the replica.
+    #[must_use]
+    pub fn decode(entry: &[u8]) -> Option<(Self, Option<RequestId>)> {
+        let entry = decode(Index(0), entry, FEATURE_LEVEL_MAX).ok()?;
+        let raises_too_far =
+            matches!(entry.command, Self::RaiseFeatureLevel { level } if level > FEATURE_LEVEL_MAX);
+        (!raises_too_far).then_some((entry.command, entry.request))
+    }
 }
 
 /// Reads an entry. `known_level` is checked first, because this build may be unable to read the rest.
-pub(crate) fn decode(index: Index, bytes: &[u8], known_level: u32) -> Result<Entry, Fault> {
-    let entry: v1::Entry = envelope::open(bytes).map_err(|source| Fault::Unreadable { index, source })?;
-    crate::feature::check_known(index, entry.feature_level, known_level)?;
-    let unknown = |what| Fault::Unknown { index, what };
+pub(crate) fn decode(index: Index, bytes: &[u8], known_level: u32) -> Result<Entry, ApplyError> {
+    let entry: v1::Entry =
+        envelope::open(bytes).map_err(|source| ApplyError::Unreadable { index, source })?;
+    check_known(index, entry.feature_level, known_level)?;
+    let unknown = |what| ApplyError::Unknown { index, what };
     let request = Stored::from_stored(entry.request).map_err(unknown)?;
     let command = entry.command.ok_or(unknown("a command"))?;
     let command = Command::from_stored(command).map_err(unknown)?;
@@ -43,7 +61,9 @@ pub(crate) fn decode(index: Index, bytes: &[u8], known_level: u32) -> Result<Ent
         feature_level: entry.feature_level,
         request,
         command: match entry.by {
-            Some(caller) => Command::By(KvCaller::from_stored(caller).map_err(unknown)?, Box::new(command)),
+            Some(caller) => {
+                Command::AsUser(KvCaller::from_stored(caller).map_err(unknown)?, Box::new(command))
+            }
             None => command,
         },
     })
@@ -51,14 +71,14 @@ pub(crate) fn decode(index: Index, bytes: &[u8], known_level: u32) -> Result<Ent
 
 #[cfg(test)]
 mod tests {
-    use quorate_format::v1::entry::Command as Wire;
+    use quorate_coordinator::AllocId;
+    use quorate_format::v1::entry::Command as StoredCommand;
     use quorate_types::ClientId;
 
     use super::*;
-    use crate::command::AllocId;
 
     fn decode(bytes: &[u8]) -> Result<Entry, String> {
-        super::decode(Index(3), bytes, 1).map_err(|fault| fault.to_string())
+        super::decode(Index(3), bytes, 1).map_err(|error| error.to_string())
     }
 
     fn sealed(change: impl Fn(&mut v1::Entry)) -> Bytes {
@@ -67,7 +87,7 @@ mod tests {
             feature_level: 1,
             request: None,
             by: None,
-            command: Some(Wire::AllocId(v1::AllocId { count: 1 })),
+            command: Some(StoredCommand::AllocId(v1::AllocId { count: 1 })),
         };
         change(&mut entry);
         envelope::seal(&entry)
@@ -75,7 +95,7 @@ mod tests {
 
     #[test]
     fn encoded_entry_decodes() {
-        let command = Command::AllocId(AllocId { count: 7 });
+        let command = Command::from(AllocId { count: 7 });
         let request = RequestId {
             client: ClientId(9),
             sequence: 2,
@@ -88,7 +108,7 @@ mod tests {
 
     #[test]
     fn forwarded_entry_is_decoded_or_rejected() {
-        let command = Command::AllocId(AllocId { count: 7 });
+        let command = Command::from(AllocId { count: 7 });
         let entry = command.encode(1234, None);
         assert_eq!(Command::decode(&entry), Some((command, None)));
         let later = Command::RaiseFeatureLevel { level: 99 }.encode(0, None);
@@ -127,11 +147,11 @@ mod tests {
                 "entry 3 has a client id that this build does not know; a newer release may have written it",
             ),
             (
-                sealed(|entry| entry.command = Some(Wire::OpenSession(unknown_worker.clone()))),
+                sealed(|entry| entry.command = Some(StoredCommand::OpenSession(unknown_worker.clone()))),
                 "entry 3 has a value of WorkerKind that this build does not know; a newer release may have written it",
             ),
             (
-                sealed(|entry| entry.command = Some(Wire::CreateCollection(unknown_level.clone()))),
+                sealed(|entry| entry.command = Some(StoredCommand::CreateCollection(unknown_level.clone()))),
                 "entry 3 has a value of ConsistencyLevel that this build does not know; a newer release may have written it",
             ),
         ];

@@ -1,28 +1,31 @@
 //! Applies committed entries in log order.
 //!
 //! One handler executes each command. A rejected command changes only the log position, the log time and, if
-//! it has a request id, the result cache. After a [`Fault`], the state is unchanged.
+//! it has a request id, the result cache. After an [`ApplyError`], the state is unchanged.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_coordinator::CoordinatorState;
+use quorate_kv::KvCommand;
+use quorate_state::ChangeSet;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{Index, LogTime, Revision};
 
 use crate::clients::Admission;
-use crate::command::{Command, decide};
-use crate::domain::root::database;
+use crate::command::Command;
+use crate::dispatch;
 use crate::entry::{self, Entry};
-use crate::fault::Fault;
-use crate::feature::{self, FEATURE_LEVEL_MAX};
+use crate::error::{ApplyError, check_known};
 use crate::image::Image;
-use crate::keyspace::ChangeSet;
-use crate::refusal::Refusal;
+use crate::outcome::{decode_outcome, encode_outcome};
+use crate::rejection::Rejection;
 use crate::reply::Outcome;
-use crate::snapshot::{self, RestoreError, Trust};
+
+use crate::digest;
+use crate::snapshot::read::{Records, RestoreError, Trust, read};
 use crate::state::State;
-use crate::txn::Txn;
-use crate::{answer, digest};
 
 /// The state machine of one replica.
 #[derive(Debug, Clone)]
@@ -32,7 +35,7 @@ pub struct Machine {
 
 /// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The result for the proposer.
     pub outcome: Outcome,
     /// The metadata changes for watchers; `None` if no row changed.
@@ -51,8 +54,8 @@ impl DecodedEntry {
     /// Decodes the entry at `index`.
     ///
     /// # Errors
-    /// A [`Fault`] stops the replica: the entry cannot be read, or is of a later release.
-    pub fn new(index: Index, entry: &[u8]) -> Result<Self, Fault> {
+    /// An [`ApplyError`] stops the replica: the entry cannot be read, or is of a later release.
+    pub fn new(index: Index, entry: &[u8]) -> Result<Self, ApplyError> {
         let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
         Ok(Self { index, entry })
     }
@@ -61,41 +64,25 @@ impl DecodedEntry {
     /// the entry.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
-        is_bulk(&self.entry.command)
+        self.entry.command.as_kv().is_some_and(KvCommand::is_bulk)
     }
 }
 
 /// Restores like [`Machine::restore_own`], but one record at a time, so that the whole snapshot need not be
 /// in memory.
 #[derive(Default)]
-pub struct Restorer(Box<snapshot::Records>);
+pub struct Restorer(Box<Records>);
 
 impl Restorer {
     /// Takes the next record.
-    ///
-    /// # Errors
-    /// As [`Machine::restore_own`].
     pub fn push(&mut self, record: Bytes) -> Result<(), RestoreError<Infallible>> {
         self.0.push(record)
     }
 
     /// Returns the machine after the last record.
-    ///
-    /// # Errors
-    /// As [`Machine::restore_own`].
     pub fn finish(self) -> Result<Machine, RestoreError<Infallible>> {
         let state = self.0.finish(Trust::Trusted)?;
         Ok(Machine { state })
-    }
-}
-
-fn is_bulk(command: &Command) -> bool {
-    match command {
-        Command::Kv(txn) => txn.scans(),
-        Command::CompactKv { .. } | Command::RevokeKvLease { .. } => true,
-        Command::ExpireKvLeases { grants } => !grants.is_empty(),
-        Command::By(_, command) => is_bulk(command),
-        _ => false,
     }
 }
 
@@ -103,35 +90,34 @@ impl Machine {
     /// The state before the first entry: the default database, feature level 1.
     #[must_use]
     pub fn genesis() -> Self {
-        let mut state = State::empty();
-        let mut txn = Txn::begin(&mut state);
-        database::create_default(&mut txn);
-        let effects = txn.finish();
-        state.head = effects.head;
-        state.meta.commit(effects.writes);
+        let state = State {
+            coordinator: CoordinatorState::genesis(),
+            ..State::default()
+        };
         Self { state }
     }
 
     /// Applies the command of the committed entry at `index`.
     ///
     /// # Errors
-    /// A [`Fault`] stops the replica: the entry is not the next one, cannot be read, or is of a later release.
-    pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<Applied, Fault> {
+    /// An [`ApplyError`] stops the replica: the entry is not the next one, cannot be read, or is of a later release.
+    pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         self.apply_decoded(DecodedEntry::new(index, entry)?)
     }
 
     /// Like [`Machine::apply`], for an entry that the caller has decoded.
-    ///
-    /// # Errors
-    /// As [`Machine::apply`].
-    pub fn apply_decoded(&mut self, DecodedEntry { index, entry }: DecodedEntry) -> Result<Applied, Fault> {
+    pub fn apply_decoded(
+        &mut self,
+        DecodedEntry { index, entry }: DecodedEntry,
+    ) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         if let Command::RaiseFeatureLevel { level } = entry.command {
-            feature::check_known(index, level, FEATURE_LEVEL_MAX)?;
+            check_known(index, level, FEATURE_LEVEL_MAX)?;
         }
         self.state.position = Some(index);
-        self.state.log_time = self.state.log_time.max(LogTime(entry.stamp_ms));
+        let metadata = &mut self.state.coordinator.metadata;
+        metadata.log_time = metadata.log_time.max(LogTime(entry.stamp_ms));
         Ok(self.execute_once(&entry))
     }
 
@@ -139,8 +125,8 @@ impl Machine {
     /// entry.
     ///
     /// # Errors
-    /// A [`Fault`] stops the replica: the entry is not the next one.
-    pub fn skip(&mut self, index: Index) -> Result<(), Fault> {
+    /// An [`ApplyError`] stops the replica: the entry is not the next one.
+    pub fn skip(&mut self, index: Index) -> Result<(), ApplyError> {
         self.check_next(index)?;
         self.state.position = Some(index);
         Ok(())
@@ -168,7 +154,7 @@ impl Machine {
     /// Revision of the metadata.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.state.meta.revision()
+        self.state.metadata().rows.revision()
     }
 
     /// See [`Image::digest`].
@@ -182,7 +168,7 @@ impl Machine {
     /// # Errors
     /// [`RestoreError`] says whether the source failed or what is wrong with which record. Nothing is partly restored.
     pub fn restore<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
-        let state = snapshot::read(records, Trust::Untrusted)?;
+        let state = read(records, Trust::Untrusted)?;
         Ok(Self { state })
     }
 
@@ -192,82 +178,55 @@ impl Machine {
     /// # Errors
     /// As [`Machine::restore`], except for inconsistent rows.
     pub fn restore_own<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
-        let state = snapshot::read(records, Trust::Trusted)?;
+        let state = read(records, Trust::Trusted)?;
         Ok(Self { state })
     }
 
-    /// Changes rows directly, in place of a command of another domain.
-    #[cfg(test)]
-    pub(crate) fn change<T>(&mut self, change: impl FnOnce(&mut Txn<'_>) -> T) -> T {
-        let mut txn = Txn::begin(&mut self.state);
-        let changed = change(&mut txn);
-        let effects = txn.finish();
-        self.state.head = effects.head;
-        self.state.meta.commit(effects.writes);
-        changed
-    }
-
-    fn check_next(&self, index: Index) -> Result<(), Fault> {
+    fn check_next(&self, index: Index) -> Result<(), ApplyError> {
         let expected = self.state.next_index();
         if index != expected {
-            return Err(Fault::Gap { expected, got: index });
+            return Err(ApplyError::Gap { expected, got: index });
         }
         Ok(())
     }
 
     /// Executes a new request, or returns the cached result of a duplicate.
-    fn execute_once(&mut self, entry: &Entry) -> Applied {
+    fn execute_once(&mut self, entry: &Entry) -> ApplyResult {
         let Some(request) = &entry.request else {
             return self.execute(entry);
         };
+        let log_time = self.state.coordinator.log_time();
         match self.state.clients.admit(request) {
             Admission::Execute => {
                 let applied = self.execute(entry);
-                let encoded = answer::encode(&applied.outcome);
-                self.state
-                    .clients
-                    .cache_result(request, encoded, self.state.log_time);
+                let encoded = encode_outcome(&applied.outcome);
+                self.state.clients.cache_result(request, encoded, log_time);
                 applied
             }
             Admission::Replay(encoded) => {
-                self.state.clients.touch(request, self.state.log_time);
-                Applied {
-                    outcome: answer::decode(&encoded).expect("a cached result decodes"),
+                self.state.clients.touch(request, log_time);
+                ApplyResult {
+                    outcome: decode_outcome(&encoded).expect("a cached result decodes"),
                     change_set: None,
                     replayed: true,
                 }
             }
-            Admission::Reject(refusal) => rejected(refusal),
+            Admission::Reject(rejection) => rejected(rejection),
         }
     }
 
-    fn execute(&mut self, entry: &Entry) -> Applied {
-        let (needs, has) = (entry.feature_level, self.state.head.feature_level);
+    fn execute(&mut self, entry: &Entry) -> ApplyResult {
+        let (needs, has) = (entry.feature_level, self.state.metadata().counters.feature_level);
         if needs > has {
-            return rejected(Refusal::FeatureLevel { needs, has });
+            return rejected(Rejection::FeatureLevel { needs, has });
         }
-        let mut txn = Txn::begin(&mut self.state);
-        let reply = match decide(&mut txn, None, &entry.command) {
-            Ok(reply) => reply,
-            Err(refusal) => {
-                drop(txn);
-                // A change already made in place would become part of the next command's revision.
-                assert!(
-                    self.state.kv.has_no_pending_changes(),
-                    "a command is rejected before its first change"
-                );
-                return rejected(refusal);
-            }
-        };
-        let effects = txn.finish();
-        self.state.head = effects.head;
-        if let Some(clients) = effects.clients {
-            self.state.clients = clients;
-        }
-        Applied {
-            outcome: Ok(reply),
-            change_set: self.state.meta.commit(effects.writes),
-            replayed: false,
+        match dispatch::execute(&mut self.state, None, &entry.command) {
+            Ok((reply, change_set)) => ApplyResult {
+                outcome: Ok(reply),
+                change_set,
+                replayed: false,
+            },
+            Err(rejection) => rejected(rejection),
         }
     }
 }
@@ -283,9 +242,9 @@ quorate_types::when_sabotage! {
     }
 }
 
-fn rejected(refusal: Refusal) -> Applied {
-    Applied {
-        outcome: Err(refusal),
+fn rejected(rejection: Rejection) -> ApplyResult {
+    ApplyResult {
+        outcome: Err(rejection),
         change_set: None,
         replayed: false,
     }
@@ -293,8 +252,11 @@ fn rejected(refusal: Refusal) -> Applied {
 
 #[cfg(test)]
 mod tests {
+    use quorate_state::feature;
+
     use super::*;
-    use crate::fixture::{Log, create};
+    use crate::fixture::Log;
+    use crate::fixture::create;
 
     #[test]
     fn genesis_has_the_default_database_and_revision_one() {
@@ -311,11 +273,14 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_in_order_and_a_fault_changes_nothing() {
+    fn entries_come_in_order_and_an_error_changes_nothing() {
         let mut machine = Machine::genesis();
         let entry = create("books").encode(7, None);
-        assert!(matches!(machine.apply(Index(1), &entry), Err(Fault::Gap { .. })));
-        assert!(matches!(machine.skip(Index(1)), Err(Fault::Gap { .. })));
+        assert!(matches!(
+            machine.apply(Index(1), &entry),
+            Err(ApplyError::Gap { .. })
+        ));
+        assert!(matches!(machine.skip(Index(1)), Err(ApplyError::Gap { .. })));
         assert!(machine.skip(Index(0)).is_ok());
         assert!(machine.apply(Index(1), &entry).is_ok());
         let before = machine.image();
@@ -323,13 +288,13 @@ mod tests {
             level: FEATURE_LEVEL_MAX + 1,
         }
         .encode(9, None);
-        let faults = [
+        let errors = [
             machine.apply(Index(1), &entry),
             machine.apply(Index(3), &entry),
             machine.apply(Index(2), b"\x01garbage"),
             machine.apply(Index(2), &raise),
         ];
-        assert!(faults.iter().all(Result::is_err));
+        assert!(errors.iter().all(Result::is_err));
         let after = machine.image();
         assert_eq!(
             (after.position(), after.digest()),

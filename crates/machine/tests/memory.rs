@@ -7,7 +7,8 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_machine::{Command, KvOp, KvPut, KvTxn, Machine};
+use quorate_kv::{KvOp, KvPut, KvTxn};
+use quorate_machine::{Command, Machine};
 use quorate_types::Index;
 
 /// The bytes currently allocated. No other test runs in this process.
@@ -62,7 +63,7 @@ fn reported_memory_is_close_to_allocated_memory() {
                 value: vec![b'v'; value_bytes].into(),
                 ..KvPut::default()
             };
-            apply(&Command::Kv(KvTxn {
+            apply(&Command::from(KvTxn {
                 success: vec![KvOp::Put(put)],
                 ..KvTxn::default()
             }));

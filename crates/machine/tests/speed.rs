@@ -7,13 +7,15 @@ use std::convert::Infallible;
 use std::fs;
 
 use bytes::Bytes;
-use quorate_machine::{
-    AllocId, AlterCollection, Binlog, BinlogFile, BinlogKind, Chore, ChoreKind, CollectionId, Command,
-    CompactedSegment, CompleteCompaction, CreateCollection, CreatePartition, DataCommand, DataType,
-    DropCollection, FEATURE_LEVEL_MAX, Field, Image, LeaseId, Machine, OpenSession, PageRequest, PartitionId,
-    RequestId, SaveBinlogPaths, SavedSegment, Schema, SegmentFilter, SegmentId, SegmentState, WantedRows,
-    Work, WorkCommand, WorkMove, Worker, WorkerId, WorkerKind,
+use quorate_coordinator::{
+    AllocId, AlterCollection, Binlog, BinlogFile, BinlogKind, CollectionId, CompactedSegment,
+    CompleteCompaction, CreateCollection, CreatePartition, DataCommand, DataType, DropCollection, Field, Job,
+    JobKind, LeaseId, OpenSession, PartitionId, SaveBinlogPaths, SavedSegment, Schema, SegmentFilter,
+    SegmentId, SegmentState, WantedRows, Work, WorkCommand, WorkMove, Worker, WorkerId, WorkerKind,
 };
+use quorate_machine::{Command, Image, Machine, RequestId};
+use quorate_state::PageRequest;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Epoch, Index};
 
 /// The CPU time of this thread in nanoseconds, which other processes on a busy machine do not affect.
@@ -103,10 +105,9 @@ fn catalog_session_and_snapshot_costs() {
         machine: Machine::genesis(),
         next: 0,
     };
-    let collection =
-        |n| Command::CreateCollection(CreateCollection::new(format!("collection_{n:06}"), schema()));
+    let collection = |n| Command::from(CreateCollection::new(format!("collection_{n:06}"), schema()));
     let partition = |n: u64| {
-        Command::CreatePartition(CreatePartition {
+        Command::from(CreatePartition {
             collection: format!("collection_{:06}", n % 1000),
             name: format!("partition_{n}"),
             ..CreatePartition::default()
@@ -140,7 +141,7 @@ fn catalog_session_and_snapshot_costs() {
         entries(5_000, |n| partition(100_000 + n)),
     );
     let alter = |n: u64| {
-        Command::AlterCollection(AlterCollection {
+        Command::from(AlterCollection {
             name: format!("collection_{n:06}"),
             set: [("k".to_owned(), n.to_string())].into(),
             ..AlterCollection::default()
@@ -148,7 +149,7 @@ fn catalog_session_and_snapshot_costs() {
     };
     log.run("alter collection, image after each", true, entries(10_000, alter));
     let session = |n: u64| {
-        Command::OpenSession(OpenSession {
+        Command::from(OpenSession {
             worker: Worker {
                 kind: WorkerKind::QueryNode,
                 name: format!("q{n}"),
@@ -161,7 +162,7 @@ fn catalog_session_and_snapshot_costs() {
         })
     };
     log.run("open session, image after each", true, entries(10_000, session));
-    let ids = |_| Command::AllocId(AllocId { count: 10 });
+    let ids = |_| Command::from(AllocId { count: 10 });
     log.run("allocate ids", false, entries(100_000, ids));
     let register = Command::RegisterClient { client: CLIENT };
     log.run("register client", false, vec![register.encode(0, None)]);
@@ -213,10 +214,10 @@ fn largest_command_costs() {
         create.schema.fields[3] = Field::new("tenant", DataType::Int64);
         create.schema.fields[3].partition_key = true;
         create.partitions = 4096;
-        Command::CreateCollection(create)
+        Command::from(create)
     };
     let drop = || {
-        Command::DropCollection(DropCollection {
+        Command::from(DropCollection {
             name: "keyed".into(),
             ..DropCollection::default()
         })
@@ -281,21 +282,21 @@ fn segment_costs() {
         shard,
         rows: 1_000,
     };
-    let assign = || Command::Data(DataCommand::AssignSegment { wanted: vec![wanted] });
+    let assign = || Command::from(DataCommand::AssignSegment { wanted: vec![wanted] });
     let level = FEATURE_LEVEL_MAX;
     let image = run(
         "a collection and its data node",
         1,
         vec![
             Command::RaiseFeatureLevel { level },
-            Command::CreateCollection(CreateCollection::new("books", schema())),
-            Command::OpenSession(OpenSession {
+            Command::from(CreateCollection::new("books", schema())),
+            Command::from(OpenSession {
                 worker,
                 ttl_ms: 10_000,
             }),
-            Command::Work(WorkCommand::Assign { moves: vec![planned] }),
+            Command::from(WorkCommand::Assign { moves: vec![planned] }),
             assign(),
-            Command::Data(DataCommand::Flush {
+            Command::from(DataCommand::Flush {
                 collection,
                 segments: vec![],
             }),
@@ -319,8 +320,8 @@ fn segment_costs() {
         "its first segment",
         9_000,
         vec![
-            Command::Data(DataCommand::SaveBinlogPaths(save)),
-            Command::AllocId(AllocId { count: 1_000_000 }),
+            Command::from(DataCommand::SaveBinlogPaths(save)),
+            Command::from(AllocId { count: 1_000_000 }),
         ],
     );
 
@@ -339,7 +340,7 @@ fn segment_costs() {
                 id,
                 binlogs: binlogs((1 << 40) + 2 * id.0, rows / EACH),
             };
-            Command::Data(DataCommand::CompleteCompaction(CompleteCompaction {
+            Command::from(DataCommand::CompleteCompaction(CompleteCompaction {
                 collection,
                 inputs: vec![(id, version)],
                 outputs: outputs.into_iter().map(output).collect(),
@@ -370,19 +371,19 @@ fn segment_costs() {
         image.list_segments(collection, &open, &PageRequest::default())
     });
     drop(image);
-    let chore = Chore {
-        kind: ChoreKind::DropCollectionSegments,
+    let job = Job {
+        kind: JobKind::DropCollectionSegments,
         collection,
         part: 0,
     };
     run(
         "dropping the collection",
         9_000,
-        vec![Command::DropCollection(DropCollection {
+        vec![Command::from(DropCollection {
             database: String::new(),
             name: "books".into(),
         })],
     );
-    let steps = vec![Command::Work(WorkCommand::Step(chore)); 100];
+    let steps = vec![Command::from(WorkCommand::Step(job)); 100];
     run("a step of dropping its segments", 9_000, steps);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::WorkKind;
+use quorate_coordinator::WorkKind;
 use quorate_types::LogTime;
 
 use crate::profile::Utilization;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::{Work, WorkKind, WorkerId};
+use quorate_coordinator::{Work, WorkKind, WorkerId};
 
 use crate::backoff::{BalanceBackoff, Extremes};
 use crate::context::Context;
@@ -91,23 +91,25 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
             if assignment.release || state.is_moving_or_cooling_down(work) {
                 continue;
             }
-            let holding = image.holding(work).filter(|holding| !holding.is_moving());
-            let Some(holding) = holding else { continue };
-            if holding.stays_until > context.now {
-                context.wake_at(holding.stays_until);
+            let work_state = image
+                .work_state(work)
+                .filter(|work_state| !work_state.is_moving());
+            let Some(work_state) = work_state else { continue };
+            if work_state.stays_until > context.now {
+                context.wake_at(work_state.stays_until);
                 continue;
             }
             let Some(to) = context.choose(work, 0) else {
                 continue;
             };
-            if !is_worth_moving(context, work, from, to, holding.weight) {
+            if !is_worth_moving(context, work, from, to, work_state.weight) {
                 continue;
             }
             found = true;
             let arriving = arriving.entry(context.pool.live[to].id).or_default();
             if *arriving < context.limits.per_worker {
                 *arriving += 1;
-                context.start_move(state, work, worker, to, holding.weight);
+                context.start_move(state, work, worker, to, work_state.weight);
             }
         }
     }
@@ -116,7 +118,8 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::{Command, QueryCommand, WorkCommand, WorkMove};
+    use quorate_coordinator::{QueryCommand, WorkCommand, WorkMove};
+    use quorate_machine::Command;
     use quorate_types::limits::MANUAL_MOVE_PIN_MS;
 
     use super::*;
@@ -215,7 +218,7 @@ mod tests {
         world.join("d2", "", &[]);
         let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
         for work in works {
-            world.apply(&Command::Work(WorkCommand::Move(WorkMove { work, from, to })));
+            world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
         }
         assert_eq!(world.settle(), 0);
         assert_eq!(world.spread(WorkKind::DataChannel), "d2:4");
@@ -232,7 +235,7 @@ mod tests {
             world.create(&format!("c{collection}"), 1);
         }
         world.settle();
-        let pause = |paused| Command::Query(QueryCommand::PauseBalance { paused });
+        let pause = |paused| Command::from(QueryCommand::PauseBalance { paused });
         world.apply(&pause(true));
         world.join("d2", "", &[]);
         assert_eq!(world.settle(), 0);

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use quorate_machine::{
-    CollectionId, Image, QueryReplica, QueryReplicaId, Work, WorkKind, WorkMove, WorkerId, WorkerKind,
+use quorate_coordinator::{
+    CollectionId, CoordinatorState, QueryReplica, QueryReplicaId, Work, WorkKind, WorkMove, WorkerId,
+    WorkerKind,
 };
 use quorate_types::LogTime;
 
@@ -15,7 +16,7 @@ use crate::workers::{LiveWorker, WorkerPool};
 
 /// What the rules of one run share.
 pub(crate) struct Context<'a> {
-    pub(crate) image: &'a Image,
+    pub(crate) image: &'a CoordinatorState,
     pub(crate) now: LogTime,
     pub(crate) limits: &'a Limits,
     pub(crate) pool: WorkerPool,
@@ -57,7 +58,12 @@ pub(crate) struct ReplicaRole {
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(image: &'a Image, now: LogTime, state: &mut PlannerState, limits: &'a Limits) -> Self {
+    pub(crate) fn new(
+        image: &'a CoordinatorState,
+        now: LogTime,
+        state: &mut PlannerState,
+        limits: &'a Limits,
+    ) -> Self {
         state.update_moves(image, now);
         let pool = WorkerPool::new(image, state);
         let group = |worker: &LiveWorker| match worker.kind {
@@ -215,16 +221,16 @@ impl<'a> Context<'a> {
         let kinds = [WorkKind::QueryChannel, WorkKind::QuerySegment];
         let works = kinds
             .into_iter()
-            .flat_map(|kind| self.image.works(kind, collection));
+            .flat_map(|kind| self.image.work_items(kind, collection));
         let mut serving = BTreeMap::new();
-        for (read, (work, holding)) in works.enumerate() {
+        for (read, (work, work_state)) in works.enumerate() {
             if read == scan_max {
                 let served =
                     |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
                 return live.iter().filter_map(served).collect();
             }
             let replica = QueryReplicaId(work.parts().1);
-            let workers = [holding.holder, holding.next, holding.former];
+            let workers = [work_state.holder, work_state.next, work_state.former];
             serving.extend(workers.into_iter().flatten().map(|worker| (worker, replica)));
         }
         serving
@@ -248,8 +254,8 @@ impl<'a> Context<'a> {
         self.neighbours.entry(key).or_insert_with(|| {
             let (kind, collection, scope) = key;
             image
-                .works_of_scope(kind, collection, scope)
-                .flat_map(|(_, holding)| [holding.holder, holding.next])
+                .work_items_of_scope(kind, collection, scope)
+                .flat_map(|(_, work_state)| [work_state.holder, work_state.next])
                 .filter_map(|worker| pool.find(worker?))
                 .collect()
         })

@@ -3,7 +3,7 @@
 //! A worker keeps serving an assignment until its successor has it. Index tasks are not moved: a draining
 //! worker finishes those it has and gets no new ones.
 
-use quorate_machine::{Assignment, WorkKind};
+use quorate_coordinator::{Assignment, WorkKind};
 
 use crate::context::Context;
 use crate::state::{InFlightMove, PlannerState};
@@ -61,20 +61,20 @@ pub(crate) fn move_away(
         return MoveOutcome::LimitReached;
     }
     let worker = context.pool.live[from].id;
-    let Some(holding) = context.image.holding(work) else {
+    let Some(work_state) = context.image.work_state(work) else {
         return MoveOutcome::Handled;
     };
-    if holding.is_moving() || holding.holder != Some(worker) {
+    if work_state.is_moving() || work_state.holder != Some(worker) {
         // An earlier leader started this move, or the assignment is moving to this worker.
-        if let (Some(from), Some(to)) = (holding.holder, holding.next) {
-            let weight = holding.weight;
+        if let (Some(from), Some(to)) = (work_state.holder, work_state.next) {
+            let weight = work_state.weight;
             state.in_flight.insert(work, InFlightMove { from, to, weight });
         }
         return MoveOutcome::Handled;
     }
-    match context.choose(work, holding.failures) {
+    match context.choose(work, work_state.failures) {
         Some(to) if to != from => {
-            context.start_move(state, work, worker, to, holding.weight);
+            context.start_move(state, work, worker, to, work_state.weight);
             MoveOutcome::Handled
         }
         _ => MoveOutcome::NoWorker,

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::{
-    Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, Command, CreateCollection, CreateIndex,
-    DataCommand, DataReply, DataType, Field, Image, IndexCommand, IndexType, LoadCollection, Machine,
-    OpenSession, PageRequest, QueryCommand, Reply, Said, SaveBinlogPaths, SavedSegment, Schema, SegmentId,
-    SegmentState, Session, WantedRows, Work, WorkCommand, WorkKind, WorkReport, Worker, WorkerId, WorkerKind,
+use quorate_coordinator::{
+    Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, CoordinatorReply, CreateCollection,
+    CreateIndex, DataCommand, DataReply, DataType, Field, IndexCommand, IndexType, LoadCollection,
+    OpenSession, QueryCommand, SaveBinlogPaths, SavedSegment, Schema, SegmentId, SegmentState, Session,
+    WantedRows, Work, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
 };
+use quorate_machine::{Command, Image, Machine, Reply};
+use quorate_state::PageRequest;
 use quorate_types::limits::ASSIGNMENT_MS;
 use quorate_types::{Index, LogTime};
 
@@ -37,7 +39,7 @@ impl World {
             ids: BTreeMap::new(),
             row_bytes: 0,
         };
-        let level = quorate_machine::FEATURE_LEVEL_MAX;
+        let level = quorate_state::feature::FEATURE_LEVEL_MAX;
         world.apply(&Command::RaiseFeatureLevel { level });
         world.settle();
         world
@@ -77,7 +79,7 @@ impl World {
                 .map(|(unit, size)| ((*unit).to_owned(), *size))
                 .collect(),
         };
-        self.apply(&Command::OpenSession(OpenSession {
+        self.apply(&Command::from(OpenSession {
             worker,
             ttl_ms: 10_000,
         }));
@@ -91,12 +93,12 @@ impl World {
         let worker = self.image().worker(self.ids[name]).expect("it exists");
         let session = worker.session.expect("the session is live");
         let epoch = self.image().session(session).expect("the session is live").epoch;
-        self.apply(&Command::CloseSession(CloseSession { session, epoch }));
+        self.apply(&Command::from(CloseSession { session, epoch }));
     }
 
     pub(crate) fn drain(&mut self, name: &str) {
         let (worker, draining) = (self.ids[name], true);
-        self.apply(&Command::Work(WorkCommand::Drain { worker, draining }));
+        self.apply(&Command::from(WorkCommand::Drain { worker, draining }));
     }
 
     /// Loads a collection with this many replicas, or with one for each resource group.
@@ -107,7 +109,7 @@ impl World {
             resource_groups: resource_groups.iter().map(|group| (*group).to_owned()).collect(),
             ..LoadCollection::default()
         };
-        self.apply(&Command::Query(QueryCommand::Load(load)));
+        self.apply(&Command::from(QueryCommand::Load(load)));
     }
 
     /// The replica of a collection that each query node serves, as `q1:a q2:b`. Letters follow the order of
@@ -136,8 +138,8 @@ impl World {
         };
         let mut create = CreateCollection::new(name, schema);
         create.shards = shards;
-        match self.apply(&Command::CreateCollection(create)) {
-            Reply::CollectionCreated { id, .. } => id,
+        match self.apply(&Command::from(create)) {
+            Reply::Coordinator(CoordinatorReply::CollectionCreated { id, .. }) => id,
             other => panic!("{other:?}"),
         }
     }
@@ -172,8 +174,9 @@ impl World {
             shard: 0,
             rows: 1,
         }];
-        let assigned = self.apply(&Command::Data(DataCommand::AssignSegment { wanted }));
-        let Reply::Data(DataReply::Assigned { rows: assigned, .. }) = assigned else {
+        let assigned = self.apply(&Command::from(DataCommand::AssignSegment { wanted }));
+        let Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned { rows: assigned, .. })) = assigned
+        else {
             panic!("{assigned:?}")
         };
         assigned[0].segment
@@ -182,7 +185,7 @@ impl World {
     /// Seals a segment, so that it takes no more rows.
     pub(crate) fn seal(&mut self, collection: CollectionId, segment: SegmentId) {
         let segments = vec![segment];
-        self.apply(&Command::Data(DataCommand::Flush { collection, segments }));
+        self.apply(&Command::from(DataCommand::Flush { collection, segments }));
         // Rows that were already allocated may arrive until then.
         self.now_ms += ASSIGNMENT_MS;
     }
@@ -196,8 +199,10 @@ impl World {
         rows: u64,
     ) {
         let shard = 0;
-        let holding = self.image().holding(Work::DataChannel { collection, shard });
-        let node = holding.and_then(|holding| holding.holder).expect("a data node");
+        let work_state = self.image().work_state(Work::DataChannel { collection, shard });
+        let node = work_state
+            .and_then(|work_state| work_state.holder)
+            .expect("a data node");
         let node = self.session(node);
         let written = Binlog {
             id: 1,
@@ -214,7 +219,7 @@ impl World {
             state: Some(state),
             binlogs: if rows > 0 { vec![written] } else { Vec::new() },
         };
-        self.apply(&Command::Data(DataCommand::SaveBinlogPaths(SaveBinlogPaths {
+        self.apply(&Command::from(DataCommand::SaveBinlogPaths(SaveBinlogPaths {
             session: node.id,
             epoch: node.epoch,
             collection,
@@ -225,7 +230,7 @@ impl World {
 
     /// Creates an index on the vectors of the collection `a`.
     pub(crate) fn index(&mut self) {
-        self.apply(&Command::Index(IndexCommand::Create(CreateIndex {
+        self.apply(&Command::from(IndexCommand::Create(CreateIndex {
             database: String::new(),
             collection: "a".to_owned(),
             field: "vector".to_owned(),
@@ -240,7 +245,9 @@ impl World {
     pub(crate) fn run(&mut self) -> usize {
         let image = self.image();
         let plan = plan(&image, self.now(), &mut self.state, &self.limits);
-        plan.commands.iter().for_each(|command| drop(self.apply(command)));
+        for command in &plan.commands {
+            self.apply(&command.clone().into());
+        }
         assert!(self.image().audit().is_ok());
         plan.moves
     }
@@ -253,16 +260,16 @@ impl World {
             let epoch = image.session(session).expect("the session is live").epoch;
             let reports = image.assignments(worker.id).map(|assignment| WorkReport {
                 work: assignment.work,
-                said: if assignment.release {
-                    Said::Released
+                status: if assignment.release {
+                    WorkStatus::Released
                 } else {
-                    Said::Held {
+                    WorkStatus::Held {
                         generation: assignment.generation,
                     }
                 },
             });
             let reports: Vec<_> = reports.collect();
-            self.apply(&Command::Work(WorkCommand::Report {
+            self.apply(&Command::from(WorkCommand::Report {
                 session,
                 epoch,
                 reports,
@@ -296,7 +303,7 @@ impl World {
     }
 
     pub(crate) fn holder(&self, work: Work) -> Option<&str> {
-        let holder = self.image().holding(work)?.holder?;
+        let holder = self.image().work_state(work)?.holder?;
         let (name, _) = self.ids.iter().find(|(_, id)| **id == holder)?;
         Some(name)
     }

@@ -35,7 +35,7 @@ mod selection;
 mod state;
 mod workers;
 
-use quorate_machine::{Command, Image, WorkCommand, WorkKind};
+use quorate_coordinator::{CoordinatorCommand, CoordinatorState, WorkCommand, WorkKind};
 use quorate_types::LogTime;
 
 use context::Context;
@@ -48,7 +48,7 @@ pub use state::PlannerState;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
     /// The commands to propose. None depends on the result of another.
-    pub commands: Vec<Command>,
+    pub commands: Vec<CoordinatorCommand>,
     /// The number of moves in the commands.
     pub moves: usize,
     /// A limit was reached, so plan again once the commands are applied.
@@ -59,7 +59,7 @@ pub struct Plan {
 
 /// Plans the next commands. `now` is the proposing leader's clock, as log time.
 #[must_use]
-pub fn plan(image: &Image, now: LogTime, state: &mut PlannerState, limits: &Limits) -> Plan {
+pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, limits: &Limits) -> Plan {
     let mut context = Context::new(image, now, state, limits);
     let mut commands = maintenance::reclaim(&mut context);
     commands.extend(maintenance::step(&mut context));
@@ -73,7 +73,7 @@ pub fn plan(image: &Image, now: LogTime, state: &mut PlannerState, limits: &Limi
     balance::balance(&mut context, state);
     let moves = context.moves.len();
     let assign = |moves: &[_]| {
-        Command::Work(WorkCommand::Assign {
+        CoordinatorCommand::Work(WorkCommand::Assign {
             moves: moves.to_vec(),
         })
     };

@@ -1,7 +1,7 @@
 //! The rules that run before placement: reclaim the assignments of lost workers, advance background jobs, and
 //! seal or purge segments by age.
 
-use quorate_machine::{Command, DataCommand, WorkCommand};
+use quorate_coordinator::{CoordinatorCommand, DataCommand, WorkCommand};
 use quorate_types::LogTime;
 use quorate_types::limits::{RECLAIMED_PER_COMMAND_MAX, SEGMENTS_PER_COMMAND_MAX};
 
@@ -11,7 +11,7 @@ use crate::state::PlannerState;
 /// The interval between scans for segments to seal or purge. A scan visits all growing segments.
 const SEGMENT_SCAN_INTERVAL_MS: u64 = 1_000;
 
-pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
+pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
     let commands = |&(worker, remaining): &(_, u64)| {
         let commands = remaining.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
         std::iter::repeat_n(WorkCommand::Reclaim { worker }, commands)
@@ -20,7 +20,7 @@ pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
     let batch = all
         .by_ref()
         .take(context.limits.reclaims)
-        .map(Command::Work)
+        .map(CoordinatorCommand::Work)
         .collect();
     let more = all.next().is_some();
     context.more |= more;
@@ -29,17 +29,17 @@ pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
 
 /// Advances each background job by a few steps. The steps can be in flight together, because each continues
 /// where the previous one stopped.
-pub(crate) fn step(context: &mut Context<'_>) -> Vec<Command> {
-    let jobs: Vec<_> = context.image.chores().take(context.limits.steps).collect();
+pub(crate) fn step(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
+    let jobs: Vec<_> = context.image.jobs().take(context.limits.steps).collect();
     let all = jobs.iter().copied().cycle();
     let steps = if jobs.is_empty() { 0 } else { context.limits.steps };
     all.take(steps)
-        .map(|job| Command::Work(WorkCommand::Step(job)))
+        .map(|job| CoordinatorCommand::Work(WorkCommand::Step(job)))
         .collect()
 }
 
 /// Seals segments that are old, idle or have no rows allocated, and purges those that were dropped long ago.
-pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<Command> {
+pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CoordinatorCommand> {
     let (image, now) = (context.image, context.now);
     if now < state.segment_scan_at {
         context.wake_at(state.segment_scan_at);
@@ -49,20 +49,23 @@ pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState
         .segments_to_seal(now)
         .take(SEGMENTS_PER_COMMAND_MAX)
         .collect();
-    let must_purge = image.has_segments_to_forget(now);
+    let must_purge = image.has_segments_to_purge(now);
     let is_complete = segments.len() < SEGMENTS_PER_COMMAND_MAX && !must_purge;
     if is_complete {
         state.segment_scan_at = LogTime(now.0.saturating_add(SEGMENT_SCAN_INTERVAL_MS));
         context.wake_at(state.segment_scan_at);
     }
     let seal = (!segments.is_empty()).then_some(DataCommand::SealSegments { segments });
-    let purge = must_purge.then_some(DataCommand::ForgetSegments);
-    seal.into_iter().chain(purge).map(Command::Data).collect()
+    let purge = must_purge.then_some(DataCommand::PurgeSegments);
+    seal.into_iter()
+        .chain(purge)
+        .map(CoordinatorCommand::Data)
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::{SegmentState, WorkKind};
+    use quorate_coordinator::{SegmentState, WorkKind};
     use quorate_types::limits::SEGMENT_AGE_MS_MAX;
 
     use crate::fixture::World;

@@ -1,6 +1,6 @@
 //! Moves assignments off workers that now belong to another replica or resource group.
 
-use quorate_machine::WorkKind;
+use quorate_coordinator::WorkKind;
 
 use crate::context::Context;
 use crate::drain::{MoveOutcome, move_away};

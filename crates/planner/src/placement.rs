@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_machine::{CollectionId, WorkKind};
+use quorate_coordinator::{CollectionId, WorkKind};
 
 use crate::context::Context;
 use crate::state::PlannerState;
@@ -15,7 +15,7 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
     let image = context.image;
     let mut last = state.placement_cursors.remove(&kind);
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
-    for (examined, free) in image.free_works_after(kind, last).enumerate() {
+    for (examined, free) in image.unassigned_work_after(kind, last).enumerate() {
         if !context.has_capacity() {
             return;
         }
@@ -34,12 +34,12 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         if is_served && unplaceable.contains(&(collection, scope)) {
             continue;
         }
-        let Some(holding) = image.holding(free.work) else {
+        let Some(work_state) = image.work_state(free.work) else {
             continue;
         };
-        match context.choose(free.work, holding.failures) {
+        match context.choose(free.work, work_state.failures) {
             Some(to) => {
-                context.assign(free.work, None, to, holding.weight);
+                context.assign(free.work, None, to, work_state.weight);
                 if !context.placed.contains(&kind) {
                     context.placed.push(kind);
                 }
@@ -55,7 +55,8 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::{Command, QueryCommand, Said, TransferNode, Work, WorkCommand, WorkReport};
+    use quorate_coordinator::{QueryCommand, TransferNode, Work, WorkCommand, WorkReport, WorkStatus};
+    use quorate_machine::Command;
     use quorate_types::LogTime;
 
     use super::*;
@@ -130,9 +131,9 @@ mod tests {
         let worker = world.image().worker(world.ids[&first]).expect("it is there");
         let session = worker.session.expect("it lives");
         let epoch = world.image().session(session).expect("it lives").epoch;
-        let said = Said::Failed { why: "full".into() };
-        let reports = vec![WorkReport { work, said }];
-        world.apply(&Command::Work(WorkCommand::Report {
+        let status = WorkStatus::Failed { why: "full".into() };
+        let reports = vec![WorkReport { work, status }];
+        world.apply(&Command::from(WorkCommand::Report {
             session,
             epoch,
             reports,
@@ -164,7 +165,7 @@ mod tests {
             // With an even collection id, ties go to the first replica.
             let mut collection = world.create("a", 2);
             while !collection.0.is_multiple_of(2) {
-                world.apply(&Command::AllocId(quorate_machine::AllocId { count: 1 }));
+                world.apply(&Command::from(quorate_coordinator::AllocId { count: 1 }));
                 collection = world.create(&format!("a{collection}"), 2);
             }
             let created = world
@@ -183,14 +184,14 @@ mod tests {
         world.join("q1", "", &[]);
         world.join("q2", "", &[]);
         let name = "west".to_owned();
-        world.apply(&Command::Query(QueryCommand::CreateResourceGroup { name }));
+        world.apply(&Command::from(QueryCommand::CreateResourceGroup { name }));
         let collection = world.create("a", 2);
         world.load("a", 1, &["west"]);
         world.settle();
         assert_eq!(world.served(collection), "", "no worker is in the group");
         let transfer = |node: &str, group: &str| {
             let (node, resource_group) = (node.to_owned(), group.to_owned());
-            Command::Query(QueryCommand::TransferNode(TransferNode { node, resource_group }))
+            Command::from(QueryCommand::TransferNode(TransferNode { node, resource_group }))
         };
         world.apply(&transfer("q2", "west"));
         world.settle();

@@ -2,7 +2,7 @@
 //!
 //! Capacity is `memory_mb`, or `slots` for index tasks. The defaults are [`MEMORY_MB`] and [`SLOTS`].
 
-use quorate_machine::{LeaseId, Session, WorkKind};
+use quorate_coordinator::{LeaseId, Session, WorkKind};
 
 /// The capacity of a worker that does not report its memory.
 const MEMORY_MB: u64 = 16_384;

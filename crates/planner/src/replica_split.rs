@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::QueryReplicaId;
+use quorate_coordinator::QueryReplicaId;
 
 /// A worker that may serve a replica of the collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

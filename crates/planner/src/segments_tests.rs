@@ -1,6 +1,7 @@
 //! Placement of index tasks and query segments after a flush.
 
-use quorate_machine::{BuiltIndex, CollectionId, Command, Said, WorkCommand, WorkKind, WorkReport};
+use quorate_coordinator::{BuiltIndex, CollectionId, WorkCommand, WorkKind, WorkReport, WorkStatus};
+use quorate_machine::Command;
 
 use crate::fixture::World;
 
@@ -33,14 +34,14 @@ impl World {
     fn built(&mut self, name: &str) {
         let worker = self.ids[name];
         let session = self.session(worker);
-        let built = || Said::Built(BuiltIndex::default());
+        let built = || WorkStatus::Built(BuiltIndex::default());
         let image = self.image();
         let reports = image.assignments(worker).map(|given| WorkReport {
             work: given.work,
-            said: built(),
+            status: built(),
         });
         let reports = reports.collect();
-        self.apply(&Command::Work(WorkCommand::Report {
+        self.apply(&Command::from(WorkCommand::Report {
             session: session.id,
             epoch: session.epoch,
             reports,

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use quorate_machine::{QueryReplicaId, Work};
+use quorate_coordinator::{QueryReplicaId, Work};
 
 use crate::context::{Context, ReplicaRole, ReplicaSplit};
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_machine::{CollectionId, FreeWork, Image, Work, WorkKind, WorkerId};
+use quorate_coordinator::{CollectionId, CoordinatorState, UnassignedWork, Work, WorkKind, WorkerId};
 use quorate_types::LogTime;
 
 use crate::backoff::BalanceBackoff;
@@ -27,7 +27,7 @@ pub struct PlannerState {
     cooldowns: BTreeMap<Work, LogTime>,
     /// Where the next run continues among the unassigned assignments of each kind, if the last run did not
     /// finish.
-    pub(crate) placement_cursors: BTreeMap<WorkKind, FreeWork>,
+    pub(crate) placement_cursors: BTreeMap<WorkKind, UnassignedWork>,
     /// The last collection that the resource group scan checked, and when the scan continues.
     pub(crate) group_scan_cursor: CollectionId,
     pub(crate) group_scan_at: LogTime,
@@ -46,20 +46,20 @@ pub(crate) struct InFlightMove {
 
 impl PlannerState {
     /// Drops the moves that have ended since the last run, and starts a cooldown for those that failed.
-    pub(crate) fn update_moves(&mut self, image: &Image, now: LogTime) {
+    pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
         self.cooldowns.retain(|_, until| *until > now);
         let cooldowns = &mut self.cooldowns;
         self.in_flight.retain(|work, moving| {
-            let Some(holding) = image.holding(*work) else {
+            let Some(work_state) = image.work_state(*work) else {
                 return false;
             };
             // The move is in flight until the previous holder has released the assignment, which counts for
             // both workers until then.
-            if holding.next == Some(moving.to) || holding.former == Some(moving.from) {
+            if work_state.next == Some(moving.to) || work_state.former == Some(moving.from) {
                 return true;
             }
-            if holding.holder == Some(moving.from) {
-                let cooldown_ms = COOLDOWN_MS << holding.failures.min(5);
+            if work_state.holder == Some(moving.from) {
+                let cooldown_ms = COOLDOWN_MS << work_state.failures.min(5);
                 cooldowns.insert(*work, LogTime(now.0.saturating_add(cooldown_ms)));
             }
             false

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_machine::{Image, WorkKind, WorkerId, WorkerKind, WorkerState};
+use quorate_coordinator::{CoordinatorState, WorkKind, WorkerId, WorkerKind, WorkerState};
 
 use crate::profile::{Utilization, WorkerProfile};
 use crate::state::{InFlightMove, PlannerState};
@@ -33,7 +33,7 @@ fn effective_weight(weight: u64) -> u64 {
 
 impl LiveWorker {
     fn new(worker: &WorkerState, profile: Arc<WorkerProfile>) -> Self {
-        let load = |load: &quorate_machine::WorkLoad| {
+        let load = |load: &quorate_coordinator::WorkLoad| {
             let (count, weight) = (load.count, load.weight.max(load.count));
             (load.kind, Load { count, weight })
         };
@@ -89,7 +89,7 @@ pub(crate) struct WorkerPool {
 }
 
 impl WorkerPool {
-    pub(crate) fn new(image: &Image, state: &mut PlannerState) -> Self {
+    pub(crate) fn new(image: &CoordinatorState, state: &mut PlannerState) -> Self {
         let (mut live, mut gone) = (Vec::new(), Vec::new());
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {

@@ -5,13 +5,15 @@
 
 use std::fs;
 
-use quorate_machine::{
-    AllocId, Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, Command, CompactedSegment,
-    CompleteCompaction, CreateCollection, DataCommand, DataReply, DataType, FEATURE_LEVEL_MAX, Field,
-    LeaseId, LoadCollection, Machine, OpenSession, QueryCommand, Reply, Said, SaveBinlogPaths, SavedSegment,
-    Schema, SegmentId, SegmentState, WantedRows, WorkCommand, WorkKind, WorkReport, Worker, WorkerKind,
+use quorate_coordinator::{
+    AllocId, Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, CompactedSegment,
+    CompleteCompaction, CoordinatorReply, CreateCollection, DataCommand, DataReply, DataType, Field, LeaseId,
+    LoadCollection, OpenSession, QueryCommand, SaveBinlogPaths, SavedSegment, Schema, SegmentId,
+    SegmentState, WantedRows, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerKind,
 };
+use quorate_machine::{Command, Machine, Reply};
 use quorate_planner::{Limits, PlannerState, plan};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{Epoch, Index, LogTime};
 
 const COLLECTIONS: u64 = 10_000;
@@ -64,8 +66,8 @@ impl World {
             capacity: [("memory_mb".to_owned(), 65_536), ("slots".to_owned(), 4)].into(),
         };
         let ttl_ms = 10_000;
-        match self.apply(&Command::OpenSession(OpenSession { worker, ttl_ms })) {
-            Reply::SessionOpened { session, epoch, .. } => (session, epoch),
+        match self.apply(&Command::from(OpenSession { worker, ttl_ms })) {
+            Reply::Coordinator(CoordinatorReply::SessionOpened { session, epoch, .. }) => (session, epoch),
             other => panic!("{other:?}"),
         }
     }
@@ -106,8 +108,8 @@ impl World {
             shard: 0,
             rows: 1_000,
         }];
-        let assigned = self.apply(&Command::Data(DataCommand::AssignSegment { wanted }));
-        let Reply::Data(DataReply::Assigned { rows, .. }) = assigned else {
+        let assigned = self.apply(&Command::from(DataCommand::AssignSegment { wanted }));
+        let Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned { rows, .. })) = assigned else {
             panic!("{assigned:?}")
         };
         let segment = rows[0].segment;
@@ -117,21 +119,22 @@ impl World {
             collection,
             segments: vec![segment],
         };
-        self.apply(&Command::Data(flush));
+        self.apply(&Command::from(flush));
         let saved = SavedSegment {
             segment,
             checkpoint: 1,
             state: Some(SegmentState::Flushed),
             binlogs: vec![binlog(1, segments * 1_000)],
         };
-        self.apply(&Command::Data(DataCommand::SaveBinlogPaths(SaveBinlogPaths {
+        self.apply(&Command::from(DataCommand::SaveBinlogPaths(SaveBinlogPaths {
             session,
             epoch,
             collection,
             shard: 0,
             segments: vec![saved],
         })));
-        let Reply::IdsAllocated { first, .. } = self.apply(&Command::AllocId(AllocId { count: segments }))
+        let Reply::Coordinator(CoordinatorReply::IdsAllocated { first, .. }) =
+            self.apply(&Command::from(AllocId { count: segments }))
         else {
             panic!("no ids")
         };
@@ -140,7 +143,7 @@ impl World {
             id: SegmentId(id),
             binlogs: vec![binlog(id, 1_000)],
         };
-        self.apply(&Command::Data(DataCommand::CompleteCompaction(
+        self.apply(&Command::from(DataCommand::CompleteCompaction(
             CompleteCompaction {
                 collection,
                 inputs: vec![(segment, version)],
@@ -175,7 +178,7 @@ fn create(name: String) -> Command {
         fields: vec![id, vector],
         dynamic_fields: false,
     };
-    Command::CreateCollection(CreateCollection::new(name, schema))
+    Command::from(CreateCollection::new(name, schema))
 }
 
 #[test]
@@ -196,7 +199,9 @@ fn planning_cost_on_a_large_state() {
     let mut all = Vec::new();
     for _ in 0..collections {
         // The collection is named after the id that it will get.
-        let Reply::IdsAllocated { first, .. } = world.apply(&Command::AllocId(AllocId { count: 1 })) else {
+        let Reply::Coordinator(CoordinatorReply::IdsAllocated { first, .. }) =
+            world.apply(&Command::from(AllocId { count: 1 }))
+        else {
             panic!("no ids")
         };
         let collection = CollectionId(first + 1);
@@ -221,7 +226,7 @@ fn planning_cost_on_a_large_state() {
             replicas,
             ..LoadCollection::default()
         };
-        world.apply(&Command::Query(QueryCommand::Load(load)));
+        world.apply(&Command::from(QueryCommand::Load(load)));
     }
     println!("all loaded: {:.0?}", world.settle());
     for (session, epoch) in &nodes {
@@ -237,10 +242,14 @@ fn planning_cost_on_a_large_state() {
     let dying = image.session(session).unwrap().work_as.unwrap();
     let left = image.worker(dying).unwrap().load(WorkKind::QuerySegment).count;
     drop(image);
-    world.apply(&Command::CloseSession(CloseSession { session, epoch }));
+    world.apply(&Command::from(CloseSession { session, epoch }));
     println!("a node with {left} segments dies: {:.1?}", world.settle());
     assert_eq!(
-        world.machine.image().free_works(WorkKind::QuerySegment).count(),
+        world
+            .machine
+            .image()
+            .unassigned_work(WorkKind::QuerySegment)
+            .count(),
         0
     );
 }
@@ -252,14 +261,14 @@ fn report(world: &mut World, session: LeaseId, epoch: Epoch) {
         .assignments(worker)
         .map(|assignment| WorkReport {
             work: assignment.work,
-            said: Said::Held {
+            status: WorkStatus::Held {
                 generation: assignment.generation,
             },
         })
         .collect();
     for reports in reports.chunks(1_000) {
         let reports = reports.to_vec();
-        world.apply(&Command::Work(WorkCommand::Report {
+        world.apply(&Command::from(WorkCommand::Report {
             session,
             epoch,
             reports,

@@ -6,8 +6,8 @@ use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer};
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
+use quorate_kv::KvAuthRule;
 use quorate_replica::Replica;
-use quorate_replica::machine::KvAuthRule;
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 

@@ -51,7 +51,7 @@ pub use leader_task::{LeaderGuard, NotLeading};
 
 /// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
 pub mod backup {
-    pub use quorate_replica::machine::Counts;
+    pub use quorate_machine::Counts;
     pub use quorate_replica::{
         Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect, restore,
     };

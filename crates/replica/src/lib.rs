@@ -35,9 +35,6 @@ mod requests;
 mod services;
 mod state;
 
-pub use quorate_machine as machine;
-pub use quorate_planner as planner;
-
 pub use backup::{
     Backup, BackupContents, BackupError, LoadedBackup, Restored, SealedBackup, inspect, restore,
 };

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorate::{Readiness, Replica};
 use quorate_host::entropy;
-use quorate_machine::{Command, KvOp, KvPut, KvTxn};
+use quorate_kv::{KvOp, KvPut, KvTxn};
+use quorate_machine::Command;
 use tokio::time::{Instant, sleep};
 
 use super::{CALL_TIMEOUT, between_ms, must_succeed_from, now};
@@ -29,7 +30,7 @@ pub(crate) async fn large_values(name: &'static str, replica: &Replica, oracle: 
             ignore_value: false,
             ignore_lease: false,
         };
-        let command = Command::Kv(KvTxn {
+        let command = Command::from(KvTxn {
             compares: Vec::new(),
             success: vec![KvOp::Put(put)],
             failure: Vec::new(),

@@ -2,10 +2,11 @@
 
 use quorate_api::v1;
 use quorate_api::v1::work_report::Said as ProtoReport;
-use quorate_replica::machine::{
-    Assignment, BuiltIndex, CollectionId, Image, IndexId, QueryReplicaId, Said, SegmentId, Work, WorkKind,
-    WorkReport,
+use quorate_coordinator::{
+    Assignment, BuiltIndex, CollectionId, IndexId, QueryReplicaId, SegmentId, Work, WorkKind, WorkReport,
+    WorkStatus,
 };
+use quorate_machine::Image;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
 use super::proto::{IntoProto, ProtoEnum, enums};
@@ -116,18 +117,18 @@ pub(crate) fn reports(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, 
 fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let work = report.work.ok_or_else(|| Malformed::missing("work"))?;
     let work = work_from_proto(&work).map_err(|malformed| malformed.under("work"))?;
-    let said = match report.said.ok_or_else(|| Malformed::missing("said"))? {
-        ProtoReport::Held(generation) => Said::Held { generation },
-        ProtoReport::Released(_) => Said::Released,
+    let status = match report.said.ok_or_else(|| Malformed::missing("said"))? {
+        ProtoReport::Held(generation) => WorkStatus::Held { generation },
+        ProtoReport::Released(_) => WorkStatus::Released,
         // The state machine truncates a reason that is too long.
-        ProtoReport::Failed(why) => Said::Failed { why },
+        ProtoReport::Failed(why) => WorkStatus::Failed { why },
         ProtoReport::Built(_) if work.kind() != WorkKind::IndexTask => {
             return Err(Malformed::new("built", "is valid only for an index task"));
         }
         // The file count is not checked here: too many files fail the task, not the stream.
-        ProtoReport::Built(v1::BuiltIndex { files, bytes }) => Said::Built(BuiltIndex { files, bytes }),
+        ProtoReport::Built(v1::BuiltIndex { files, bytes }) => WorkStatus::Built(BuiltIndex { files, bytes }),
     };
-    Ok(WorkReport { work, said })
+    Ok(WorkReport { work, status })
 }
 
 #[cfg(test)]
@@ -186,7 +187,7 @@ mod tests {
             work_from_proto(&work).map(|work| {
                 vec![WorkReport {
                     work,
-                    said: Said::Released,
+                    status: WorkStatus::Released,
                 }]
             })
         };

@@ -2,11 +2,12 @@
 //! where the image comes from.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    Alias, AlterAlias, AlterCollection, AlterDatabase, Collection, CollectionId, Command, ConsistencyLevel,
-    CreateAlias, CreateCollection, CreateDatabase, CreatePartition, Database, DropAlias, DropCollection,
-    DropDatabase, DropPartition, Image, Partition, Refusal, RenameCollection, Reply, Shard,
+use quorate_coordinator::{
+    Alias, AlterAlias, AlterCollection, AlterDatabase, Collection, CollectionId, ConsistencyLevel,
+    CoordinatorReply, CreateAlias, CreateCollection, CreateDatabase, CreatePartition, Database, DropAlias,
+    DropCollection, DropDatabase, DropPartition, Partition, RenameCollection, Shard,
 };
+use quorate_machine::{Command, Reply};
 
 use super::proto::{IntoProto, ProtoEnum, enums, messages};
 use super::read::{names, reads};
@@ -34,22 +35,22 @@ messages! {
 writes! {
     self;
 
-    CreateDatabaseRequest -> CreateDatabaseResponse as Command::CreateDatabase(CreateDatabase {
+    CreateDatabaseRequest -> CreateDatabaseResponse as Command::from(CreateDatabase {
         name: name("name", self.name)?,
         properties: properties("properties", self.properties)?,
-    }), Reply::DatabaseCreated { id } => { database_id: id.0 };
+    }), Reply::Coordinator(CoordinatorReply::DatabaseCreated { id }) => { database_id: id.0 };
 
-    DropDatabaseRequest -> DropDatabaseResponse as Command::DropDatabase(DropDatabase {
+    DropDatabaseRequest -> DropDatabaseResponse as Command::from(DropDatabase {
         name: name("name", self.name)?,
-    }), Reply::DatabaseDropped { existed } => { existed };
+    }), Reply::Coordinator(CoordinatorReply::DatabaseDropped { existed }) => { existed };
 
-    AlterDatabaseRequest -> AlterDatabaseResponse as Command::AlterDatabase(AlterDatabase {
+    AlterDatabaseRequest -> AlterDatabaseResponse as Command::from(AlterDatabase {
         name: name("name", self.name)?,
         set: properties("set", self.set)?,
         remove: keys("remove", self.remove)?,
-    }), Reply::DatabaseAltered => {};
+    }), Reply::Coordinator(CoordinatorReply::DatabaseAltered) => {};
 
-    CreateCollectionRequest -> CreateCollectionResponse as Command::CreateCollection(CreateCollection {
+    CreateCollectionRequest -> CreateCollectionResponse as Command::from(CreateCollection {
         database: name("database", self.database)?,
         name: name("name", self.name)?,
         description: description("description", self.description)?,
@@ -61,59 +62,59 @@ writes! {
             .unwrap_or(ConsistencyLevel::Bounded),
         properties: properties("properties", self.properties)?,
         partitions: self.partitions,
-    }), Reply::CollectionCreated { id, shards } => {
+    }), Reply::Coordinator(CoordinatorReply::CollectionCreated { id, shards }) => {
         collection_id: id.0,
         shards: shards.into_proto(),
     };
 
-    DropCollectionRequest -> DropCollectionResponse as Command::DropCollection(DropCollection {
+    DropCollectionRequest -> DropCollectionResponse as Command::from(DropCollection {
         database: name("database", self.database)?,
         name: name("name", self.name)?,
-    }), Reply::CollectionDropped { existed } => { existed };
+    }), Reply::Coordinator(CoordinatorReply::CollectionDropped { existed }) => { existed };
 
-    AlterCollectionRequest -> AlterCollectionResponse as Command::AlterCollection(AlterCollection {
+    AlterCollectionRequest -> AlterCollectionResponse as Command::from(AlterCollection {
         database: name("database", self.database)?,
         name: name("name", self.name)?,
         set: properties("set", self.set)?,
         remove: keys("remove", self.remove)?,
         description: self.description.map(|text| description("description", text)).transpose()?,
-    }), Reply::CollectionAltered => {};
+    }), Reply::Coordinator(CoordinatorReply::CollectionAltered) => {};
 
-    RenameCollectionRequest -> RenameCollectionResponse as Command::RenameCollection(RenameCollection {
+    RenameCollectionRequest -> RenameCollectionResponse as Command::from(RenameCollection {
         database: name("database", self.database)?,
         name: name("name", self.name)?,
         new_name: name("new_name", self.new_name)?,
         new_database: name("new_database", self.new_database)?,
-    }), Reply::CollectionRenamed => {};
+    }), Reply::Coordinator(CoordinatorReply::CollectionRenamed) => {};
 
-    CreatePartitionRequest -> CreatePartitionResponse as Command::CreatePartition(CreatePartition {
+    CreatePartitionRequest -> CreatePartitionResponse as Command::from(CreatePartition {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         name: name("name", self.name)?,
-    }), Reply::PartitionCreated { id } => { partition_id: id.0 };
+    }), Reply::Coordinator(CoordinatorReply::PartitionCreated { id }) => { partition_id: id.0 };
 
-    DropPartitionRequest -> DropPartitionResponse as Command::DropPartition(DropPartition {
+    DropPartitionRequest -> DropPartitionResponse as Command::from(DropPartition {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         name: name("name", self.name)?,
-    }), Reply::PartitionDropped { existed } => { existed };
+    }), Reply::Coordinator(CoordinatorReply::PartitionDropped { existed }) => { existed };
 
-    CreateAliasRequest -> CreateAliasResponse as Command::CreateAlias(CreateAlias {
+    CreateAliasRequest -> CreateAliasResponse as Command::from(CreateAlias {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         alias: name("alias", self.alias)?,
-    }), Reply::AliasCreated => {};
+    }), Reply::Coordinator(CoordinatorReply::AliasCreated) => {};
 
-    DropAliasRequest -> DropAliasResponse as Command::DropAlias(DropAlias {
+    DropAliasRequest -> DropAliasResponse as Command::from(DropAlias {
         database: name("database", self.database)?,
         alias: name("alias", self.alias)?,
-    }), Reply::AliasDropped { existed } => { existed };
+    }), Reply::Coordinator(CoordinatorReply::AliasDropped { existed }) => { existed };
 
-    AlterAliasRequest -> AlterAliasResponse as Command::AlterAlias(AlterAlias {
+    AlterAliasRequest -> AlterAliasResponse as Command::from(AlterAlias {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         alias: name("alias", self.alias)?,
-    }), Reply::AliasAltered => {};
+    }), Reply::Coordinator(CoordinatorReply::AliasAltered) => {};
 }
 
 reads! {

@@ -1,11 +1,12 @@
 //! The messages, writes and reads of the `Index` and `SegmentIndexes` services.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    AlterIndex, CollectionId, Command, CreateIndex, DropIndex, FieldIndex, Image, IndexCommand, IndexOutcome,
-    IndexProgress, IndexReply, IndexResult, IndexState, IndexType, MetricType, Refusal, Reply, SegmentId,
-    SegmentIndex,
+use quorate_coordinator::{
+    AlterIndex, CollectionId, CoordinatorRejection, CoordinatorReply, CreateIndex, DropIndex, FieldIndex,
+    IndexCommand, IndexOutcome, IndexProgress, IndexReply, IndexResult, IndexState, IndexType, MetricType,
+    SegmentId, SegmentIndex,
 };
+use quorate_machine::{Command, Image, Rejection, Reply};
 use quorate_types::limits::SEGMENTS_PER_REQUEST_MAX;
 
 use super::proto::{IntoProto, enums, messages};
@@ -66,14 +67,16 @@ impl Write for v1::CreateIndexRequest {
             params: properties("params", self.params)?,
         };
         Ok(Proposal {
-            command: Command::Index(IndexCommand::Create(create)),
+            command: Command::from(IndexCommand::Create(create)),
             request: request_id(self.request)?,
         })
     }
 
     fn response(reply: Reply) -> Option<Self::Response> {
         match reply {
-            Reply::Index(IndexReply::Created { id }) => Some(v1::CreateIndexResponse { index_id: id.0 }),
+            Reply::Coordinator(CoordinatorReply::Index(IndexReply::Created { id })) => {
+                Some(v1::CreateIndexResponse { index_id: id.0 })
+            }
             _ => None,
         }
     }
@@ -91,14 +94,16 @@ impl Write for v1::AlterIndexRequest {
             remove: keys("remove", self.remove)?,
         };
         Ok(Proposal {
-            command: Command::Index(IndexCommand::Alter(alter)),
+            command: Command::from(IndexCommand::Alter(alter)),
             request: request_id(self.request)?,
         })
     }
 
     fn response(reply: Reply) -> Option<Self::Response> {
         match reply {
-            Reply::Index(IndexReply::Altered) => Some(v1::AlterIndexResponse {}),
+            Reply::Coordinator(CoordinatorReply::Index(IndexReply::Altered)) => {
+                Some(v1::AlterIndexResponse {})
+            }
             _ => None,
         }
     }
@@ -114,14 +119,16 @@ impl Write for v1::DropIndexRequest {
             name: name("name", self.name)?,
         };
         Ok(Proposal {
-            command: Command::Index(IndexCommand::Drop(drop)),
+            command: Command::from(IndexCommand::Drop(drop)),
             request: request_id(self.request)?,
         })
     }
 
     fn response(reply: Reply) -> Option<Self::Response> {
         match reply {
-            Reply::Index(IndexReply::Dropped { existed }) => Some(v1::DropIndexResponse { existed }),
+            Reply::Coordinator(CoordinatorReply::Index(IndexReply::Dropped { existed })) => {
+                Some(v1::DropIndexResponse { existed })
+            }
             _ => None,
         }
     }
@@ -186,9 +193,12 @@ fn built_indexes(
     image: &Image,
     collection: CollectionId,
     segment: SegmentId,
-) -> Result<Vec<v1::SegmentIndex>, Refusal> {
+) -> Result<Vec<v1::SegmentIndex>, Rejection> {
     if image.segment(collection, segment).is_none() {
-        return Err(Refusal::SegmentNotFound { collection, segment });
+        return Err(Rejection::Coordinator(CoordinatorRejection::SegmentNotFound {
+            collection,
+            segment,
+        }));
     }
     let built = |result: IndexResult| {
         let IndexOutcome::Built(built) = result.outcome else {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_api::v1;
+use quorate_kv::{NewMember, PendingMember};
 use quorate_replica::MemberChange;
-use quorate_replica::machine::{NewMember, PendingMember};
 use quorate_types::{MemberName, NodeId, check_address};
 
 use super::Malformed;

@@ -32,7 +32,7 @@ mod validation_tests;
 
 use std::collections::BTreeMap;
 
-use quorate_replica::machine::Properties;
+use quorate_coordinator::Properties;
 use quorate_types::limits::{
     DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX, PROPERTY_VALUE_BYTES_MAX,
 };

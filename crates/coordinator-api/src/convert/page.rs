@@ -6,7 +6,8 @@
 
 use prost::Message;
 use quorate_api::v1;
-use quorate_replica::machine::{Page, PageRequest, Refusal};
+use quorate_coordinator::CoordinatorRejection;
+use quorate_state::{Page, PageRequest};
 use quorate_types::limits::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 
 use super::proto::IntoProto;
@@ -28,26 +29,26 @@ pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
 /// Reads a page. Returns its rows as messages, and the token for the next page.
 pub(super) fn read<T: IntoProto<M>, M: Message>(
     page: Option<&v1::Page>,
-    list: impl Fn(&PageRequest) -> Result<Page<T>, Refusal>,
-) -> Result<(Vec<M>, String), Refusal> {
+    list: impl Fn(&PageRequest) -> Result<Page<T>, CoordinatorRejection>,
+) -> Result<(Vec<M>, String), CoordinatorRejection> {
     read_with(page, list, T::into_proto)
 }
 
 /// Like [`read`], with a custom conversion of the rows.
 pub(super) fn read_with<T, M: Message>(
     page: Option<&v1::Page>,
-    list: impl Fn(&PageRequest) -> Result<Page<T>, Refusal>,
+    list: impl Fn(&PageRequest) -> Result<Page<T>, CoordinatorRejection>,
     convert: impl Fn(T) -> M,
-) -> Result<(Vec<M>, String), Refusal> {
+) -> Result<(Vec<M>, String), CoordinatorRejection> {
     read_limited(PAGE_BYTES_MAX, page, list, convert)
 }
 
 fn read_limited<T, M: Message>(
     bytes_max: usize,
     page: Option<&v1::Page>,
-    list: impl Fn(&PageRequest) -> Result<Page<T>, Refusal>,
+    list: impl Fn(&PageRequest) -> Result<Page<T>, CoordinatorRejection>,
     convert: impl Fn(T) -> M,
-) -> Result<(Vec<M>, String), Refusal> {
+) -> Result<(Vec<M>, String), CoordinatorRejection> {
     let (wanted, mut token) = match page {
         None => (PAGE_ROWS_DEFAULT, String::new()),
         Some(page) if page.rows == 0 => (PAGE_ROWS_DEFAULT, page.token.clone()),
@@ -80,10 +81,12 @@ fn read_limited<T, M: Message>(
 
 #[cfg(test)]
 mod tests {
+    use quorate_coordinator::CoordinatorRejection;
+
     use super::*;
 
     /// A listing of `count` rows. A token is the number of rows returned so far.
-    fn listing(count: u32) -> impl Fn(&PageRequest) -> Result<Page<u32>, Refusal> {
+    fn listing(count: u32) -> impl Fn(&PageRequest) -> Result<Page<u32>, CoordinatorRejection> {
         move |request| {
             let from: u32 = request.token.parse().unwrap_or(0);
             let to = count.min(from + request.rows);
@@ -136,14 +139,17 @@ mod tests {
 
     #[test]
     fn state_machine_rejects_too_many_rows() {
-        let reject = |request: &PageRequest| -> Result<Page<u32>, Refusal> {
+        let reject = |request: &PageRequest| -> Result<Page<u32>, CoordinatorRejection> {
             assert_eq!(request.rows, 1_001);
-            Err(Refusal::CollectionLimit)
+            Err(CoordinatorRejection::CollectionLimit)
         };
         let page = v1::Page {
             rows: 1_001,
             token: String::new(),
         };
-        assert_eq!(read_with(Some(&page), reject, row), Err(Refusal::CollectionLimit));
+        assert_eq!(
+            read_with(Some(&page), reject, row),
+            Err(CoordinatorRejection::CollectionLimit)
+        );
     }
 }

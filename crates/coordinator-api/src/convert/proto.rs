@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate_api::v1;
-use quorate_replica::machine::{
+use quorate_coordinator::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };
 use quorate_types::{Epoch, LogTime};

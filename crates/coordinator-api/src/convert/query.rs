@@ -1,11 +1,13 @@
 //! The messages, writes and reads of the `Query` service: loading, query replicas and resource groups.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    Collection, Command, Image, Load, LoadCollection, LoadProgress, LoadedPartitions, Page, Partition,
-    PartitionId, QueryCommand, QueryReplica, QueryReplicaId, QueryReply, Refusal, ReleaseCollection, Reply,
+use quorate_coordinator::{
+    Collection, CoordinatorRejection, CoordinatorReply, Load, LoadCollection, LoadProgress, LoadedPartitions,
+    Partition, PartitionId, QueryCommand, QueryReplica, QueryReplicaId, QueryReply, ReleaseCollection,
     ResourceGroup, Served, ServedSegment, Session, ShardLeadership, TransferNode, TransferReplicas, WorkerId,
 };
+use quorate_machine::{Command, Image, Rejection, Reply};
+use quorate_state::Page;
 use quorate_types::limits::{NAME_BYTES_MAX, PARTITIONS_PER_COLLECTION_MAX, QUERY_REPLICAS_MAX};
 
 use super::proto::{IntoProto, messages};
@@ -37,66 +39,66 @@ messages! {
 writes! {
     self;
 
-    LoadCollectionRequest -> LoadCollectionResponse as Command::Query(QueryCommand::Load(LoadCollection {
+    LoadCollectionRequest -> LoadCollectionResponse as Command::from(QueryCommand::Load(LoadCollection {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         partitions: Vec::new(),
         replicas: self.replicas,
         resource_groups: resource_groups(self.resource_groups)?,
-    })), Reply::Query(QueryReply::Loaded { replicas }) => { replicas };
+    })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::Loaded { replicas })) => { replicas };
 
     ReleaseCollectionRequest -> ReleaseCollectionResponse as
-    Command::Query(QueryCommand::Release(ReleaseCollection {
+    Command::from(QueryCommand::Release(ReleaseCollection {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         partitions: Vec::new(),
-    })), Reply::Query(QueryReply::Released { existed }) => { existed };
+    })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::Released { existed })) => { existed };
 
-    LoadPartitionsRequest -> LoadPartitionsResponse as Command::Query(QueryCommand::Load(LoadCollection {
+    LoadPartitionsRequest -> LoadPartitionsResponse as Command::from(QueryCommand::Load(LoadCollection {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         partitions: partitions(self.partitions)?,
         replicas: self.replicas,
         resource_groups: resource_groups(self.resource_groups)?,
-    })), Reply::Query(QueryReply::Loaded { replicas }) => { replicas };
+    })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::Loaded { replicas })) => { replicas };
 
     ReleasePartitionsRequest -> ReleasePartitionsResponse as
-    Command::Query(QueryCommand::Release(ReleaseCollection {
+    Command::from(QueryCommand::Release(ReleaseCollection {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         partitions: partitions(self.partitions)?,
-    })), Reply::Query(QueryReply::Released { existed }) => { existed };
+    })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::Released { existed })) => { existed };
 
     CreateResourceGroupRequest -> CreateResourceGroupResponse as
-    Command::Query(QueryCommand::CreateResourceGroup {
+    Command::from(QueryCommand::CreateResourceGroup {
         name: name("name", self.name)?,
-    }), Reply::Query(QueryReply::ResourceGroupCreated) => {};
+    }), Reply::Coordinator(CoordinatorReply::Query(QueryReply::ResourceGroupCreated)) => {};
 
-    DropResourceGroupRequest -> DropResourceGroupResponse as Command::Query(QueryCommand::DropResourceGroup {
+    DropResourceGroupRequest -> DropResourceGroupResponse as Command::from(QueryCommand::DropResourceGroup {
         name: name("name", self.name)?,
-    }), Reply::Query(QueryReply::ResourceGroupDropped { existed }) => { existed };
+    }), Reply::Coordinator(CoordinatorReply::Query(QueryReply::ResourceGroupDropped { existed })) => { existed };
 
-    TransferNodeRequest -> TransferNodeResponse as Command::Query(QueryCommand::TransferNode(TransferNode {
+    TransferNodeRequest -> TransferNodeResponse as Command::from(QueryCommand::TransferNode(TransferNode {
         node: name("node", self.node)?,
         resource_group: name("resource_group", self.resource_group)?,
-    })), Reply::Query(QueryReply::NodeTransferred) => {};
+    })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::NodeTransferred)) => {};
 
     TransferReplicaRequest -> TransferReplicaResponse as
-    Command::Query(QueryCommand::TransferReplicas(TransferReplicas {
+    Command::from(QueryCommand::TransferReplicas(TransferReplicas {
         database: name("database", self.database)?,
         collection: name("collection", self.collection)?,
         from: name("source_resource_group", self.source_resource_group)?,
         to: name("target_resource_group", self.target_resource_group)?,
         replicas: self.replicas.max(1),
-    })), Reply::Query(QueryReply::ReplicasTransferred) => {};
+    })), Reply::Coordinator(CoordinatorReply::Query(QueryReply::ReplicasTransferred)) => {};
 
     SuspendBalanceRequest -> SuspendBalanceResponse as
-    Command::Query(QueryCommand::PauseBalance { paused: true }),
-        Reply::Query(QueryReply::BalancePaused { .. }) => {};
+    Command::from(QueryCommand::PauseBalance { paused: true }),
+        Reply::Coordinator(CoordinatorReply::Query(QueryReply::BalancePaused { .. })) => {};
 
     ResumeBalanceRequest -> ResumeBalanceResponse as
-    Command::Query(QueryCommand::PauseBalance { paused: false }),
-        Reply::Query(QueryReply::BalancePaused { .. }) => {};
+    Command::from(QueryCommand::PauseBalance { paused: false }),
+        Reply::Coordinator(CoordinatorReply::Query(QueryReply::BalancePaused { .. })) => {};
 }
 
 reads! {
@@ -160,7 +162,7 @@ reads! {
         check page::check(self.page.as_ref());
         let (collection, load) = loaded(image, &self.database, &self.collection)?;
         let id = QueryReplicaId(self.replica_id);
-        let replica = load.replica(id).ok_or(Refusal::ReplicaNotFound { collection: collection.name, id })?;
+        let replica = load.replica(id).ok_or(Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound { collection: collection.name, id }))?;
         let list = |page: &_| image.list_served_segments(collection.id, replica.id, page);
         let convert = |segment: ServedSegment| v1::LoadedSegment {
             segment_id: segment.segment.0,
@@ -217,7 +219,7 @@ fn selects_a_replica(replica_id: u64) -> Result<(), Malformed> {
 }
 
 /// Looks up a collection and its load. Fails if it is not loaded.
-fn loaded(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Refusal> {
+fn loaded(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Rejection> {
     let collection = image.describe_collection(database, name)?;
     let load = image.describe_load(&collection)?;
     Ok((collection, load))

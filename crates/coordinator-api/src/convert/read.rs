@@ -1,7 +1,7 @@
 //! The [`Read`] trait, and the macro that implements it from a table.
 
 use quorate_api::v1;
-use quorate_replica::machine::{Image, Refusal};
+use quorate_machine::{Image, Rejection};
 
 use super::Malformed;
 
@@ -14,7 +14,7 @@ pub(crate) trait Read: Send + 'static {
     fn check(&self) -> Result<(), Malformed>;
 
     /// Builds the response from `image`.
-    fn response(&self, image: &Image) -> Result<Self::Response, Refusal>;
+    fn response(&self, image: &Image) -> Result<Self::Response, Rejection>;
 }
 
 /// The revision and applied index that a response reflects.
@@ -42,7 +42,7 @@ macro_rules! reads {
                 Ok(())
             }
 
-            fn response(&$self, $image: &Image) -> Result<Self::Response, Refusal> {
+            fn response(&$self, $image: &quorate_machine::Image) -> Result<Self::Response, quorate_machine::Rejection> {
                 $(let $binding = $bound;)*
                 let position = $crate::convert::read::position($image);
                 Ok(v1::$response { $($field $(: $value)?,)+ position })

@@ -1,11 +1,13 @@
 //! Tests the responses to reads and writes.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    AssignedRows, CollectionId, Command, CreateCollection, DataReply, DataType, DatabaseId,
-    FEATURE_LEVEL_MAX, Field, FieldIndex, IndexId, IndexProgress, IndexState, IndexType, Machine, MetricType,
-    OpenSession, Refusal, Reply, Schema, SegmentId, Worker, WorkerKind,
+use quorate_coordinator::{
+    AssignedRows, CollectionId, CoordinatorRejection, CoordinatorReply, CreateCollection, DataReply,
+    DataType, DatabaseId, Field, FieldIndex, IndexId, IndexProgress, IndexState, IndexType, MetricType,
+    OpenSession, Schema, SegmentId, Worker, WorkerKind,
 };
+use quorate_machine::{Command, Machine, Rejection, Reply};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{Index, LogTime};
 
 use super::proto::IntoProto;
@@ -42,7 +44,7 @@ pub(super) fn machine() -> Machine {
     let create = |name: &str| {
         let mut create = CreateCollection::new(name, schema());
         create.shards = 2;
-        Command::CreateCollection(create)
+        Command::from(create)
     };
     let node = Worker {
         kind: WorkerKind::QueryNode,
@@ -63,7 +65,7 @@ pub(super) fn machine() -> Machine {
         },
         create("books"),
         create("papers"),
-        Command::OpenSession(OpenSession {
+        Command::from(OpenSession {
             worker: node,
             ttl_ms: 9_000,
         }),
@@ -203,7 +205,7 @@ fn data_reads_report_a_growing_segment() {
     };
     let commands = [
         Command::RaiseFeatureLevel { level: 5 },
-        Command::CreateCollection(CreateCollection::new("books", schema())),
+        Command::from(CreateCollection::new("books", schema())),
         assign.proposal().expect("well-formed").command,
     ];
     let image = machine_after(&commands, 1).image();
@@ -306,7 +308,12 @@ fn catalog_reads_carry_their_read_position() {
 fn index_reads_of_a_missing_collection_are_rejected() {
     fn is_not_found<R: Read + Default>() -> bool {
         let response = R::default().response(&Machine::genesis().image());
-        matches!(response, Err(Refusal::CollectionNotFound { .. }))
+        matches!(
+            response,
+            Err(Rejection::Coordinator(
+                CoordinatorRejection::CollectionNotFound { .. }
+            ))
+        )
     }
     assert!(is_not_found::<v1::DescribeIndexRequest>());
     assert!(is_not_found::<v1::GetIndexBuildProgressRequest>());
@@ -348,7 +355,7 @@ fn index_progress_counts_pending_rows_and_names_the_types() {
 
 #[test]
 fn reply_converts_only_to_the_response_of_its_own_write() {
-    let created = Reply::DatabaseCreated { id: DatabaseId(3) };
+    let created = Reply::Coordinator(CoordinatorReply::DatabaseCreated { id: DatabaseId(3) });
     let want = v1::CreateDatabaseResponse { database_id: 3 };
     assert_eq!(v1::CreateDatabaseRequest::response(created.clone()), Some(want));
     assert_eq!(v1::CreateCollectionRequest::response(created.clone()), None);
@@ -357,16 +364,19 @@ fn reply_converts_only_to_the_response_of_its_own_write() {
     let to_response = streamed(write).expect("well-formed").to_response;
     let want = v1::write_response::Answer::CreateDatabase(want);
     assert_eq!(to_response(created), Some(want));
-    assert_eq!(to_response(Reply::AliasAltered), None);
+    assert_eq!(
+        to_response(Reply::Coordinator(CoordinatorReply::AliasAltered)),
+        None
+    );
 
-    let assigned = Reply::Data(DataReply::Assigned {
+    let assigned = Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned {
         until: LogTime(9),
         rows: vec![AssignedRows {
             wanted: 1,
             segment: SegmentId(2),
             rows: 3,
         }],
-    });
+    }));
     let response = v1::AssignSegmentRequest::response(assigned.clone()).unwrap();
     assert_eq!((response.until_ms, response.assigned[0].segment_id), (9, 2));
     assert_eq!(v1::FlushRequest::response(assigned), None);

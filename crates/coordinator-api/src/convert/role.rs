@@ -3,9 +3,8 @@
 use std::cmp::Reverse;
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    Command, Image, Role, RoleCandidate, RoleHeartbeat, RoleStatus, TransferRole,
-};
+use quorate_coordinator::{ElectedRole, RoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
+use quorate_machine::{Command, Image};
 
 use super::{Malformed, name};
 
@@ -20,7 +19,7 @@ pub(crate) fn heartbeat(request: v1::RoleHeartbeatRequest) -> Result<Command, Ma
         let why = format!("must be {CANDIDATE_ID_BYTES} random bytes");
         return Err(Malformed::new("candidate_id", why));
     }
-    Ok(Command::RoleHeartbeat(RoleHeartbeat {
+    Ok(Command::from(RoleHeartbeat {
         role: role_name(request.role)?,
         candidate: request.candidate_id.into(),
         name: name("name", request.name)?,
@@ -36,7 +35,7 @@ pub(crate) fn heartbeat(request: v1::RoleHeartbeatRequest) -> Result<Command, Ma
 }
 
 pub(crate) fn transfer(request: v1::TransferRoleRequest) -> Result<Command, Malformed> {
-    Ok(Command::TransferRole(TransferRole {
+    Ok(Command::from(TransferRole {
         role: role_name(request.role)?,
         token: request.token,
         to: name("to", request.to)?,
@@ -59,7 +58,7 @@ pub(crate) fn list(image: &Image) -> Vec<v1::RoleInfo> {
 }
 
 /// Leaves out the candidates' ids, because an id is enough to release a grant.
-pub(crate) fn info(role: &Role) -> v1::RoleInfo {
+pub(crate) fn info(role: &ElectedRole) -> v1::RoleInfo {
     let name_of = |found: Option<&RoleCandidate>| found.map(|one| one.name.clone()).unwrap_or_default();
     let candidate = |candidate: &RoleCandidate| v1::RoleCandidate {
         name: candidate.name.clone(),

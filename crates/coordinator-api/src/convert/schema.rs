@@ -2,7 +2,7 @@
 
 use quorate_api::v1;
 use quorate_api::v1::default_value::Kind;
-use quorate_replica::machine::{DataType, DefaultValue, Field, Schema};
+use quorate_coordinator::{DataType, DefaultValue, Field, Schema};
 use quorate_types::limits::{FIELDS_MAX, VARCHAR_BYTES_MAX};
 
 use super::proto::{IntoProto, ProtoEnum, enums, messages};

@@ -3,10 +3,11 @@
 //! A selector that matches nothing yields an error, never an empty result.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    CollectionId, Image, IndexId, IndexOutcome, QueryReplicaId, Refusal, SegmentId, Work, WorkKind, WorkerId,
-    WorkerKind,
+use quorate_coordinator::{
+    CollectionId, CoordinatorRejection, IndexId, IndexOutcome, QueryReplicaId, SegmentId, Work, WorkKind,
+    WorkerId, WorkerKind,
 };
+use quorate_machine::{Image, Rejection};
 use quorate_types::limits::{NAME_BYTES_MAX, WORKER_TEXT_BYTES_MAX};
 
 use super::proto::ProtoEnum;
@@ -135,7 +136,7 @@ impl WorkSelector {
 
     /// Resolves the selector to at least one work item. For a segment, it includes items that do not
     /// currently exist, so that `Explain` can give the reason.
-    pub(crate) fn find(&self, image: &Image) -> Result<Vec<Work>, Refusal> {
+    pub(crate) fn find(&self, image: &Image) -> Result<Vec<Work>, Rejection> {
         let owner = image.describe_collection(&self.database, &self.collection)?;
         let collection = owner.id;
         let (items, segment) = match self.part {
@@ -156,25 +157,30 @@ impl WorkSelector {
                 (vec![task], Some(segment))
             }
         };
-        let exists = |work: &Work| image.holding(*work).is_some();
+        let exists = |work: &Work| image.work_state(*work).is_some();
         if let Some(segment) = segment
             && image.segment(collection, segment).is_none()
             && !items.iter().any(exists)
         {
-            return Err(Refusal::SegmentNotFound { collection, segment });
+            return Err(Rejection::Coordinator(CoordinatorRejection::SegmentNotFound {
+                collection,
+                segment,
+            }));
         }
         match self.replica {
-            Some(id) if items.is_empty() => Err(Refusal::ReplicaNotFound {
-                collection: owner.name,
-                id,
-            }),
+            Some(id) if items.is_empty() => {
+                Err(Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound {
+                    collection: owner.name,
+                    id,
+                }))
+            }
             _ => Ok(items),
         }
     }
 
     /// The collection's data channels and query channels. If a replica is selected, only its query channels.
     fn channels(&self, image: &Image, collection: CollectionId) -> Vec<Work> {
-        let channels = |kind| image.works(kind, collection).map(|(work, _)| work);
+        let channels = |kind| image.work_items(kind, collection).map(|(work, _)| work);
         let is_selected = |work: &Work| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
         let data_channels = channels(WorkKind::DataChannel).filter(|_| self.replica.is_none());
         let query_channels = channels(WorkKind::QueryChannel).filter(is_selected);
@@ -192,7 +198,7 @@ impl WorkSelector {
         // A released replica may still hold the segment.
         let is_served = |replica: &QueryReplicaId| {
             let is_loaded = load.as_ref().is_some_and(|load| load.replica(*replica).is_some());
-            is_loaded || image.holding(in_replica(*replica)).is_some()
+            is_loaded || image.work_state(in_replica(*replica)).is_some()
         };
         let mut replicas = self.channels(image, collection);
         replicas.retain(|work| work.kind() == WorkKind::QueryChannel);
@@ -210,7 +216,7 @@ impl WorkSelector {
             // The segment is not loaded. Add a placeholder, so that `Explain` can report that.
             items.push(in_replica(QueryReplicaId(0)));
         }
-        let tasks = image.works_of_scope(WorkKind::IndexTask, collection, segment.0);
+        let tasks = image.work_items_of_scope(WorkKind::IndexTask, collection, segment.0);
         items.extend(tasks.map(|(work, _)| work));
         let results = image.index_results(collection, segment).into_iter();
         let given_up = results.filter(|result| matches!(result.outcome, IndexOutcome::GivenUp { .. }));
@@ -225,7 +231,9 @@ impl WorkSelector {
 
 #[cfg(test)]
 mod tests {
-    use quorate_replica::machine::{Command, DataCommand, DataReply, PageRequest, Reply, WantedRows};
+    use quorate_coordinator::{CoordinatorReply, DataCommand, DataReply, WantedRows};
+    use quorate_machine::{Command, Reply};
+    use quorate_state::PageRequest;
     use quorate_types::Index;
 
     use super::*;
@@ -329,12 +337,12 @@ mod tests {
                 rows: 1,
             }
         });
-        let command = Command::Data(DataCommand::AssignSegment {
+        let command = Command::from(DataCommand::AssignSegment {
             wanted: wanted.into(),
         });
         let applied = machine.apply(Index(5), &command.encode(7, None));
         let reply = applied.expect("an entry").outcome.expect("accepted");
-        let Reply::Data(DataReply::Assigned { rows, .. }) = reply else {
+        let Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned { rows, .. })) = reply else {
             panic!("{reply:?}")
         };
         (machine.image(), [rows[0].segment.0, rows[1].segment.0])

@@ -1,7 +1,7 @@
 //! Converts workers and their sessions to and from messages.
 
 use quorate_api::v1;
-use quorate_replica::machine::{Image, LeaseId, Refusal, Session, Worker, WorkerKind};
+use quorate_coordinator::{LeaseId, Session, Worker, WorkerKind};
 use quorate_types::Epoch;
 use quorate_types::limits::{ADDRESS_BYTES_MAX, WORKER_CAPACITIES_MAX, WORKER_TEXT_BYTES_MAX};
 

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::v1;
 use quorate_api::v1::shard_segment::Place as ProtoPlace;
-use quorate_replica::machine::{Image, Place, SegmentId, ShardSegment, Work, WorkerId};
+use quorate_coordinator::{SegmentId, SegmentLocation, ShardSegment, Work, WorkerId};
+use quorate_machine::Image;
 
 use super::{assignment, query};
 
@@ -47,12 +48,12 @@ impl<'a> ViewBuilder<'a> {
     }
 
     pub(crate) fn add_segment(&mut self, segment: ShardSegment) {
-        let (place, worker_id) = match segment.place {
-            Place::Growing => (ProtoPlace::Growing, 0),
-            Place::Leader => (ProtoPlace::Leader, 0),
-            Place::Node(node) if self.add_node(node) => (ProtoPlace::Node, node.0),
+        let (place, worker_id) = match segment.location {
+            SegmentLocation::Growing => (ProtoPlace::Growing, 0),
+            SegmentLocation::Leader => (ProtoPlace::Leader, 0),
+            SegmentLocation::Node(node) if self.add_node(node) => (ProtoPlace::Node, node.0),
             // A dead node counts as none; its segments are about to be reassigned.
-            Place::Node(_) | Place::Nobody => (ProtoPlace::Nobody, 0),
+            SegmentLocation::Node(_) | SegmentLocation::Unavailable => (ProtoPlace::Nobody, 0),
         };
         self.message.segments.push(v1::ShardSegment {
             segment_id: segment.segment.0,

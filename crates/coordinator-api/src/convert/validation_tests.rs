@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_api::v1;
-use quorate_replica::machine::{Command, ConsistencyLevel, IndexCommand, IndexType, MetricType, RequestId};
+use quorate_coordinator::{ConsistencyLevel, CoordinatorCommand, IndexCommand, IndexType, MetricType};
+use quorate_machine::{Command, RequestId};
 use quorate_types::ClientId;
 
 use super::Malformed;
@@ -185,7 +186,9 @@ fn consistency_level_is_bounded_by_default() {
         });
         request.schema = Some(v1::Schema::default());
         let command = request.proposal().unwrap().command;
-        assert!(matches!(command, Command::CreateCollection(create) if create.consistency_level == want));
+        assert!(
+            matches!(command, Command::Coordinator(CoordinatorCommand::CreateCollection(create)) if create.consistency_level == want)
+        );
     }
 }
 
@@ -196,7 +199,9 @@ fn an_absent_description_is_not_an_empty_one() {
             description: want.clone()
         });
         let command = request.proposal().unwrap().command;
-        assert!(matches!(command, Command::AlterCollection(alter) if alter.description == want));
+        assert!(
+            matches!(command, Command::Coordinator(CoordinatorCommand::AlterCollection(alter)) if alter.description == want)
+        );
     }
 }
 
@@ -247,7 +252,9 @@ fn index_and_metric_types_are_parsed_by_name() {
         index_type: "HNSW",
         metric_type: "L2"
     });
-    let Command::Index(IndexCommand::Create(create)) = request.proposal().unwrap().command else {
+    let Command::Coordinator(CoordinatorCommand::Index(IndexCommand::Create(create))) =
+        request.proposal().unwrap().command
+    else {
         panic!("expected a command that creates an index");
     };
     assert_eq!(

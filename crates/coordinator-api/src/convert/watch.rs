@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_api::v1;
-use quorate_replica::machine::{ChangeSet, Image, Resource, ResourceKind};
+use quorate_coordinator::{Resource, ResourceChange, ResourceKind};
+use quorate_machine::Image;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
 use super::proto::{IntoProto, ProtoEnum, enums};
@@ -110,7 +112,8 @@ fn resource(resource: Resource) -> v1::Resource {
 
 #[cfg(test)]
 mod tests {
-    use quorate_replica::machine::{Command, CreateDatabase, DropDatabase, Machine};
+    use quorate_coordinator::{CreateDatabase, DropDatabase};
+    use quorate_machine::{Command, Machine};
     use quorate_types::Index;
 
     use super::*;
@@ -160,11 +163,11 @@ mod tests {
         let mut machine = Machine::genesis();
         let name = "books".to_owned();
         let commands = [
-            Command::CreateDatabase(CreateDatabase {
+            Command::from(CreateDatabase {
                 name: name.clone(),
                 ..Default::default()
             }),
-            Command::DropDatabase(DropDatabase { name }),
+            Command::from(DropDatabase { name }),
         ];
         let mut sides = Vec::new();
         for (index, command) in commands.iter().enumerate() {

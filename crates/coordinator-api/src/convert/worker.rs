@@ -1,10 +1,11 @@
 //! Builds the responses of the `Workers` service: workers, their assignments, and placement explanations.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    Assignment, CollectionId, Image, Refusal, Work, WorkKind, WorkLoad, WorkerId, WorkerState,
+use quorate_coordinator::{
+    Assignment, CollectionId, CoordinatorRejection, Work, WorkKind, WorkLoad, WorkerId, WorkerState,
 };
-use quorate_replica::planner::{AssignmentState, Explanation, explain};
+use quorate_machine::{Image, Rejection};
+use quorate_planner::{AssignmentState, Explanation, explain};
 use quorate_types::{Epoch, LogTime};
 
 use super::assignment::work;
@@ -78,7 +79,7 @@ pub(crate) fn explain_response(
     image: &Image,
     now: LogTime,
     selector: &WorkSelector,
-) -> Result<v1::ExplainResponse, Refusal> {
+) -> Result<v1::ExplainResponse, Rejection> {
     let items = selector.find(image)?;
     let explained = explain(image, now, &items);
     let whole_collection = items.first().filter(|_| selector.is_all());
@@ -96,7 +97,7 @@ pub(crate) fn explain_response(
 /// work of the whole cluster, but no assigned work.
 fn waiting(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
     let kinds = [WorkKind::QuerySegment, WorkKind::IndexTask].into_iter();
-    let free = kinds.flat_map(|kind| image.free_works(kind));
+    let free = kinds.flat_map(|kind| image.unassigned_work(kind));
     let mut in_collection = free
         .map(|(_, work)| work)
         .filter(|work| work.collection() == collection);
@@ -109,8 +110,12 @@ pub(crate) fn describe_response(
     image: &Image,
     id: WorkerId,
     page: Option<&v1::Page>,
-) -> Result<v1::DescribeWorkerResponse, Refusal> {
-    let state = image.worker(id).ok_or(Refusal::WorkerNotFound { id })?;
+) -> Result<v1::DescribeWorkerResponse, Rejection> {
+    let state = image
+        .worker(id)
+        .ok_or(Rejection::Coordinator(CoordinatorRejection::WorkerNotFound {
+            id,
+        }))?;
     let session = state.session.and_then(|session| image.session(session));
     // A worker that is gone holds nothing, so use an epoch that no assignment can match.
     let epoch = session.map_or(Epoch(u64::MAX), |session| session.epoch);

@@ -3,7 +3,8 @@
 //! Unary and streamed writes use the same implementations, so they cannot behave differently.
 
 use quorate_api::v1;
-use quorate_replica::machine::{AllocId, Command, Reply, RequestId};
+use quorate_coordinator::{AllocId, CoordinatorReply};
+use quorate_machine::{Command, Reply, RequestId};
 use quorate_types::ClientId;
 use quorate_types::limits::{CLIENT_IDLE_MS, CLIENT_RESULTS_MAX};
 
@@ -102,8 +103,8 @@ pub(super) use writes;
 writes! {
     self;
 
-    AllocIdRequest -> AllocIdResponse as Command::AllocId(AllocId { count: self.count }),
-        Reply::IdsAllocated { first, count } => { first, count };
+    AllocIdRequest -> AllocIdResponse as Command::from(AllocId { count: self.count }),
+        Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count }) => { first, count };
 }
 
 /// A validated write from a stream, with the function that converts its reply.

@@ -1,8 +1,8 @@
 //! The `Members` and `PendingMembers` services: membership changes.
 
 use quorate_api::v1;
+use quorate_machine::Command;
 use quorate_replica::MemberError;
-use quorate_replica::machine::Command;
 use quorate_server::status_message;
 use quorate_types::Member;
 use tonic::{Request, Response};
@@ -47,7 +47,7 @@ impl v1::pending_members_server::PendingMembers for Members {
         let image = self.0.image(deadline).await?;
         let is_member = self.started_members().iter().any(|member| new.matches(member));
         if image.kv_auth().is_on() && !is_member {
-            let command = Command::AddPendingMember(new);
+            let command = Command::from(new);
             image.supports(&command).map_err(status::rejected)?;
             drop(image);
             let request = None;

@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use quorate_api::v1;
+use quorate_coordinator::LeaseId;
 use quorate_replica::Replica;
-use quorate_replica::machine::LeaseId;
 use quorate_server::{Lifecycle, Services};
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::service::Routes;

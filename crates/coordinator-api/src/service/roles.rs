@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_replica::machine::{Command, Reply, RoleStatus};
+use quorate_coordinator::{CoordinatorReply, RoleStatus};
+use quorate_machine::{Command, Reply};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
@@ -78,7 +79,7 @@ impl Roles {
     async fn propose(&self, command: Command, deadline: Instant) -> Result<RoleStatus, Status> {
         let roles = self.on_leader()?;
         match roles.propose(command, deadline).await {
-            Ok(Ok(Reply::Role(status))) => Ok(status),
+            Ok(Ok(Reply::Coordinator(CoordinatorReply::Role(status)))) => Ok(status),
             Ok(Ok(_)) => Err(Status::internal("a role command had another kind of result")),
             Ok(Err(rejection)) => Err(status::rejected(rejection)),
             Err(why) => Err(status::unavailable(why)),

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    Command, Image, LeaseId, Refusal, Reply, Work, WorkCommand, WorkMove, WorkReply, WorkerId,
+use quorate_coordinator::{
+    CoordinatorRejection, CoordinatorReply, LeaseId, Work, WorkCommand, WorkMove, WorkReply, WorkerId,
 };
-use quorate_replica::planner::{explain, explain_rejected_move};
+use quorate_machine::{Command, Image, Rejection, Reply};
+use quorate_planner::{explain, explain_rejected_move};
 use quorate_types::LogTime;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -139,7 +140,7 @@ impl Workers {
         to: WorkerId,
         deadline: Instant,
     ) -> Result<bool, Status> {
-        let holding = image.holding(work);
+        let holding = image.work_state(work);
         if holding
             .as_ref()
             .is_some_and(|holding| holding.next.or(holding.holder) == Some(to))
@@ -149,11 +150,14 @@ impl Workers {
         let from = holding.and_then(|holding| holding.holder);
         let command = WorkCommand::Move(WorkMove { work, from, to });
         let reply = self.propose(command, deadline).await?;
-        Ok(matches!(reply, Reply::Work(WorkReply::Assigned { done: 1, .. })))
+        Ok(matches!(
+            reply,
+            Reply::Coordinator(CoordinatorReply::Work(WorkReply::Assigned { done: 1, .. }))
+        ))
     }
 
     async fn propose(&self, command: WorkCommand, deadline: Instant) -> Result<Reply, Status> {
-        let (command, request) = (Command::Work(command), None);
+        let (command, request) = (Command::from(command), None);
         self.context
             .propose(&Proposal { command, request }, deadline)
             .await
@@ -165,14 +169,16 @@ fn find(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Status> {
     let id = selector.find(image).map_err(status::worker_lookup)?;
     match image.worker(id) {
         Some(_) => Ok(id),
-        None => Err(status::rejected(Refusal::WorkerNotFound { id })),
+        None => Err(status::rejected(Rejection::Coordinator(
+            CoordinatorRejection::WorkerNotFound { id },
+        ))),
     }
 }
 
 /// The only one of `items` that exists and suits the kind of the worker `to`.
 fn select_item(image: &Image, items: &[Work], to: WorkerId) -> Result<Work, Malformed> {
     let kind = image.worker(to).map(|worker| worker.kind);
-    let fits = |work: &&Work| Some(work.kind().worker()) == kind && image.holding(**work).is_some();
+    let fits = |work: &&Work| Some(work.kind().worker()) == kind && image.work_state(**work).is_some();
     let mut fitting = items.iter().filter(fits);
     match (fitting.next(), fitting.next()) {
         (Some(work), None) => Ok(*work),

@@ -14,9 +14,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_coordinator::{LeaseId, Resource, ResourceChange, ResourceKind};
 use quorate_host::{Connection, Ended};
-use quorate_replica::machine::{Change, Image, LeaseId, Resource, ResourceKind};
+use quorate_machine::Image;
 use quorate_replica::{Cancelled, Replica, Sessions, Watcher};
+use quorate_state::Change;
 use quorate_types::{Epoch, Revision};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -202,7 +204,7 @@ impl Attachments {
                 if let Some(session) = ended_session(change) {
                     self.end(session);
                 }
-                let affected = image.work_news(change).into_iter();
+                let affected = image.worker_updates(change).into_iter();
                 updates.extend(affected.map(|(worker, update)| (set.revision, worker, update)));
             }
             if set.revision >= image.revision() {
@@ -221,7 +223,7 @@ async fn recent_history(image: &Image) -> RecentHistory {
     let mut last = BTreeMap::new();
     for set in image.history(floor).into_iter().flatten() {
         for change in &set.changes {
-            let affected = image.work_news(change).into_iter();
+            let affected = image.worker_updates(change).into_iter();
             last.extend(affected.map(|(worker, _)| (worker, set.revision)));
         }
         // The history may have many thousands of change sets.
@@ -298,7 +300,7 @@ impl Drop for Attachment {
 #[cfg(test)]
 mod tests {
     use quorate_host::ServedConnection;
-    use quorate_replica::machine::Machine;
+    use quorate_machine::Machine;
 
     use super::*;
 

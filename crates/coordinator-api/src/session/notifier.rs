@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_replica::machine::{Assignment, Image, Work, WorkerId};
+use quorate_coordinator::{Assignment, Work, WorkerId};
+use quorate_machine::Image;
 use quorate_types::Revision;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_replica::machine::{Image, Work, WorkNews, WorkerId};
+use quorate_coordinator::{Work, WorkerId, WorkerUpdate};
+use quorate_machine::Image;
 use quorate_types::Revision;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -70,7 +71,7 @@ struct WorkerBacklog {
     /// The worker needs the full state.
     full_state: bool,
     /// The keys that have changed.
-    changes: BTreeSet<WorkNews>,
+    changes: BTreeSet<WorkerUpdate>,
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
     needs_message: bool,
@@ -105,7 +106,7 @@ pub(crate) struct Subscription {
 pub(crate) struct Update {
     /// Whether to send the full state instead of only the changes.
     pub(crate) full_state: bool,
-    pub(crate) changes: BTreeSet<WorkNews>,
+    pub(crate) changes: BTreeSet<WorkerUpdate>,
     /// The state to read the values from.
     pub(crate) image: Image,
     /// The update brings the worker up to this revision.
@@ -117,8 +118,8 @@ impl WorkerBacklog {
         self.full_state || self.needs_message || !self.changes.is_empty()
     }
 
-    fn add(&mut self, change: WorkNews) {
-        if change == WorkNews::Worker {
+    fn add(&mut self, change: WorkerUpdate) {
+        if change == WorkerUpdate::Worker {
             self.needs_message = true;
         } else if !self.full_state {
             self.changes.insert(change);
@@ -180,7 +181,12 @@ impl PendingUpdates {
     }
 
     /// Records the changes up to `until`, the revision of `image`.
-    pub(crate) fn record(&self, changes: Vec<(Revision, WorkerId, WorkNews)>, image: Image, until: Revision) {
+    pub(crate) fn record(
+        &self,
+        changes: Vec<(Revision, WorkerId, WorkerUpdate)>,
+        image: Image,
+        until: Revision,
+    ) {
         let mut state = self.lock();
         let State {
             tracked,
@@ -208,7 +214,7 @@ impl PendingUpdates {
             tracked.refreshed = tracked.until;
             subscriptions
                 .values_mut()
-                .for_each(|backlog| backlog.add(WorkNews::Worker));
+                .for_each(|backlog| backlog.add(WorkerUpdate::Worker));
         }
     }
 
@@ -341,7 +347,7 @@ impl Subscription {
             backlog.from = backlog.from.max(from);
             for work in items {
                 backlog.finished.insert(work);
-                backlog.add(WorkNews::Work(work));
+                backlog.add(WorkerUpdate::Work(work));
             }
             Some(())
         });

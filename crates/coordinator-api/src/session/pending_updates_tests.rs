@@ -1,6 +1,7 @@
 //! Tests which updates each worker gets, and the tracking of shard views.
 
-use quorate_replica::machine::{AlterDatabase, CollectionId, Command, CreateDatabase, Machine};
+use quorate_coordinator::{AlterDatabase, CollectionId, CreateDatabase};
+use quorate_machine::{Command, Machine};
 use quorate_types::Index;
 use quorate_types::limits::{PROPERTY_VALUE_BYTES_MAX, WATCH_HISTORY_BYTES};
 
@@ -36,7 +37,7 @@ fn tracking_from(until: u64) -> Arc<PendingUpdates> {
 
 fn change(updates: &PendingUpdates, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
     let changes = shards.into_iter().map(|shard| {
-        let work_change = WorkNews::Work(channel(shard));
+        let work_change = WorkerUpdate::Work(channel(shard));
         (Revision(revision), worker, work_change)
     });
     updates.record(changes.collect(), image(), Revision(revision));
@@ -47,7 +48,7 @@ fn next_update(subscription: &Subscription) -> Option<(Option<Vec<u32>>, u64)> {
     let update = subscription.take()?;
     subscription.mark_sent(None);
     let shards = update.changes.iter().map(|work_change| match work_change {
-        WorkNews::Work(Work::DataChannel { shard, .. }) => *shard,
+        WorkerUpdate::Work(Work::DataChannel { shard, .. }) => *shard,
         other => panic!("{other:?}"),
     });
     let shards = shards.collect();
@@ -105,13 +106,13 @@ fn history_from_before_tracking_began_is_used() {
 fn image_with_compacted_history() -> Image {
     let mut machine = Machine::genesis();
     let name = || "d".to_owned();
-    let create = Command::CreateDatabase(CreateDatabase {
+    let create = Command::from(CreateDatabase {
         name: name(),
         properties: Default::default(),
     });
     let alter = |number: usize| {
         let value = if number.is_multiple_of(2) { "a" } else { "b" }.repeat(PROPERTY_VALUE_BYTES_MAX);
-        Command::AlterDatabase(AlterDatabase {
+        Command::from(AlterDatabase {
             name: name(),
             set: (0..50).map(|key| (format!("k{key}"), value.clone())).collect(),
             remove: Vec::new(),

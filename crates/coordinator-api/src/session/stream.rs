@@ -12,10 +12,11 @@ use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
-use quorate_host::Connection;
-use quorate_replica::machine::{
-    Command, LeaseId, Refusal, Reply, Said as ReportKind, WorkCommand, WorkReply,
+use quorate_coordinator::{
+    CoordinatorRejection, CoordinatorReply, LeaseId, WorkCommand, WorkReply, WorkStatus as ReportKind,
 };
+use quorate_host::Connection;
+use quorate_machine::{Command, Rejection, Reply};
 use quorate_replica::{Grant, Unavailable};
 use quorate_server::status_message::millis;
 use quorate_types::{Epoch, Revision};
@@ -376,7 +377,7 @@ impl AttachStream {
         let finishes = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
         let finished: Vec<_> = reports
             .iter()
-            .filter(|report| finishes(&report.said))
+            .filter(|report| finishes(&report.status))
             .map(|report| report.work)
             .collect();
         let command = WorkCommand::Report {
@@ -394,7 +395,9 @@ impl AttachStream {
                 let number = report.number;
                 Next::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
             }
-            Ok(Err(Refusal::SessionFenced { .. })) => Next::Last(closed(Why::Fenced)),
+            Ok(Err(Rejection::Coordinator(CoordinatorRejection::SessionFenced { .. }))) => {
+                Next::Last(closed(Why::Fenced))
+            }
             Ok(Err(rejection)) => Next::Fail(status::rejected(rejection)),
             Ok(Ok(_)) => Next::Wait,
             Err(next) => next,
@@ -422,14 +425,14 @@ impl AttachStream {
     }
 
     /// Proposes a command, and retries until it has a result. These commands are idempotent.
-    async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Refusal>, Next> {
-        let command = Command::Work(command);
+    async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Rejection>, Next> {
+        let command = Command::from(command);
         loop {
             let deadline = Instant::now() + ATTEMPT_TIMEOUT;
             match self.context.replica().propose(&command, None, deadline).await {
                 Ok(proposed) => {
                     return Ok(proposed.outcome.map(|reply| match reply {
-                        Reply::Work(reply) => reply,
+                        Reply::Coordinator(CoordinatorReply::Work(reply)) => reply,
                         other => unreachable!("unexpected reply to a work command: {other:?}"),
                     }));
                 }
@@ -449,7 +452,7 @@ impl AttachStream {
         session: LeaseId,
         epoch: Epoch,
         until: Option<Instant>,
-    ) -> Result<Result<Grant, Refusal>, Status> {
+    ) -> Result<Result<Grant, Rejection>, Status> {
         loop {
             let deadline = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
             let sessions = self.context.replica().sessions();

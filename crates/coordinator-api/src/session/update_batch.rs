@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use quorate_api::v1;
-use quorate_replica::machine::{Assignment, Image, SegmentId, Work, WorkKind, WorkNews, WorkerId};
+use quorate_coordinator::{Assignment, SegmentId, Work, WorkKind, WorkerId, WorkerUpdate};
+use quorate_machine::Image;
 use quorate_types::Revision;
 
 use super::pending_updates::Update;
@@ -28,7 +29,7 @@ pub(super) struct UpdateBatch {
     /// started.
     shards: Vec<(Work, Option<SegmentId>)>,
     /// Incremental changes to views, in reverse order.
-    changes: Vec<WorkNews>,
+    changes: Vec<WorkerUpdate>,
     /// A cache of the nodes referenced so far. Most shards use the same nodes.
     nodes: shard_view::NodeCache,
     has_views: bool,
@@ -47,9 +48,9 @@ impl UpdateBatch {
         let (mut items, mut changes) = (Vec::new(), Vec::new());
         for change in update.changes.into_iter().rev() {
             match change {
-                WorkNews::Worker => {}
-                WorkNews::Work(work) => items.push(work),
-                WorkNews::Segment(..) | WorkNews::Node(..) => changes.push(change),
+                WorkerUpdate::Worker => {}
+                WorkerUpdate::Work(work) => items.push(work),
+                WorkerUpdate::Segment(..) | WorkerUpdate::Node(..) => changes.push(change),
             }
         }
         Self {
@@ -188,14 +189,14 @@ impl UpdateBatch {
         {
             *capacity -= 1;
             match change {
-                WorkNews::Segment(_, id) => match image.shard_segment(shard_work, id) {
+                WorkerUpdate::Segment(_, id) => match image.shard_segment(shard_work, id) {
                     Some(segment) => view.add_segment(segment),
                     None => view.remove_segment(id),
                 },
-                WorkNews::Node(_, node) => {
+                WorkerUpdate::Node(_, node) => {
                     view.add_node(node);
                 }
-                WorkNews::Worker | WorkNews::Work(_) => {}
+                WorkerUpdate::Worker | WorkerUpdate::Work(_) => {}
             }
         }
         // The shard may have been reassigned since the change.
@@ -207,9 +208,9 @@ impl UpdateBatch {
     }
 }
 
-fn shard_of(change: &WorkNews) -> Option<Work> {
+fn shard_of(change: &WorkerUpdate) -> Option<Work> {
     match change {
-        WorkNews::Segment(shard, _) | WorkNews::Node(shard, _) => Some(*shard),
-        WorkNews::Worker | WorkNews::Work(_) => None,
+        WorkerUpdate::Segment(shard, _) | WorkerUpdate::Node(shard, _) => Some(*shard),
+        WorkerUpdate::Worker | WorkerUpdate::Work(_) => None,
     }
 }

@@ -6,7 +6,7 @@
 
 use http::{HeaderValue, Request};
 use quorate_host::{CertificateName, entropy};
-use quorate_replica::machine::KvCaller;
+use quorate_kv::KvCaller;
 
 use super::token::HEADERS;
 

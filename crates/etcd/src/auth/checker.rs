@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, Clock};
+use quorate_kv::{KvAuthRule, KvRequirement};
 use quorate_replica::Replica;
-use quorate_replica::machine::{KvAuthRule, KvNeed};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
@@ -78,7 +78,12 @@ impl TokenChecker {
         let credentials = Credentials::of(metadata);
         Box::pin(async move {
             self.guard
-                .require_recent(&self.replica, &credentials, &KvNeed::Known, deadline)
+                .require_recent(
+                    &self.replica,
+                    &credentials,
+                    &KvRequirement::Authenticated,
+                    deadline,
+                )
                 .await
                 .map_err(|denied| self.prompt_for_login(&credentials, denied))
         })
@@ -94,7 +99,7 @@ impl TokenChecker {
         let credentials = Credentials::of(metadata);
         Box::pin(async move {
             self.guard
-                .require(&self.replica, &credentials, &KvNeed::Root, deadline)
+                .require(&self.replica, &credentials, &KvRequirement::Root, deadline)
                 .await
                 .map_err(|denied| self.prompt_for_login(&credentials, denied))
         })

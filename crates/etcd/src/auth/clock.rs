@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_host::Clock;
-use quorate_replica::machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 use quorate_types::Term;
 use tokio::time::Instant;
 
@@ -63,7 +64,7 @@ impl TokenClock {
         }
         // Log time advances only with an entry. This one changes nothing, and every release with users can
         // apply it.
-        let no_op = Command::ExpireKvLeases { grants: Vec::new() };
+        let no_op = Command::Kv(KvCommand::ExpireLeases { grants: Vec::new() });
         if Box::pin(replica.propose(no_op, deadline)).await.is_ok()
             && let Ok(image) = replica.read_stale()
         {

@@ -1,6 +1,6 @@
 //! The headers that identify a request's caller.
 
-use quorate_replica::machine::Image;
+use quorate_machine::Image;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::token::{self, Token};
@@ -40,6 +40,6 @@ impl Credentials {
     pub(super) fn verified(&self, image: &Image) -> Option<Token> {
         let auth = image.kv_auth();
         let token = token::verify(auth.secret()?, self.token.as_deref()?)?;
-        auth.standing(&token.caller).is_some().then_some(token)
+        auth.current_user(&token.caller).is_some().then_some(token)
     }
 }

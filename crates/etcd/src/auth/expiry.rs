@@ -75,7 +75,7 @@ impl Uses {
 
 #[cfg(test)]
 mod tests {
-    use quorate_replica::machine::KvCaller;
+    use quorate_kv::KvCaller;
 
     use super::*;
     use crate::limits::TOKEN_TTL;

@@ -6,8 +6,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_kv::KV_ROOT;
+use quorate_machine::Image;
 use quorate_replica::Unavailable;
-use quorate_replica::machine::{Image, KV_ROOT};
 use tokio::time::{Instant, sleep_until};
 
 use crate::replica_api::ReplicaApi;

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Clock;
+use quorate_kv::{KvAuthRule, KvCaller, KvRequirement, KvSecret};
+use quorate_machine::Image;
 use quorate_replica::Unavailable;
-use quorate_replica::machine::{Image, KvAuthRule, KvCaller, KvNeed, KvSecret};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -66,7 +67,13 @@ impl Guard {
         deadline: Instant,
     ) -> Result<Option<(String, Duration)>, Denied> {
         let image = replica.read(deadline).await.map_err(Denied::Unavailable)?;
-        let caller = self.check(replica, &image, credentials, &KvNeed::Known, deadline);
+        let caller = self.check(
+            replica,
+            &image,
+            credentials,
+            &KvRequirement::Authenticated,
+            deadline,
+        );
         let (Some(_), Some(old), Some(secret)) = (
             caller.await?,
             credentials.verified(&image),
@@ -109,7 +116,7 @@ impl Guard {
         &self,
         image: &Image,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
     ) -> Result<Option<KvCaller>, Denied> {
         if !image.kv_auth().is_on() {
             return Ok(None);
@@ -126,7 +133,7 @@ impl Guard {
         replica: &R,
         image: &Image,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<Option<KvCaller>, Denied> {
         let result = self.authorize(image, credentials, need);
@@ -144,7 +151,7 @@ impl Guard {
         replica: &R,
         image: Image,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<(Image, Option<KvCaller>), Denied> {
         let denied = match self.authorize(&image, credentials, need) {
@@ -173,7 +180,7 @@ impl Guard {
         &self,
         replica: &R,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
         let image = self.freshness.current(replica, deadline).await;
@@ -189,7 +196,7 @@ impl Guard {
         &self,
         replica: &R,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
         let image = self.freshness.recent(replica, deadline).await;
@@ -205,7 +212,7 @@ impl Guard {
         &self,
         replica: &R,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
         let image = replica.read_stale().map_err(Denied::Unavailable)?;
@@ -220,7 +227,7 @@ impl Guard {
         &self,
         replica: &R,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
         if self.freshness.was_current() {
@@ -237,7 +244,7 @@ impl Guard {
         replica: &R,
         image: Image,
         credentials: &Credentials,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<Image, Status> {
         if !image.kv_auth().is_on() {

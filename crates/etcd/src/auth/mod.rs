@@ -37,9 +37,9 @@ use quorate_api::etcdserverpb::{
     ResponseHeader,
 };
 use quorate_host::entropy;
-use quorate_replica::machine::{
-    Command, ETCD_OPERATIONS, Image, KvAuthChange, KvAuthRule, KvCaller, KvNeed, KvPassword, KvSecret, Reply,
-};
+use quorate_kv::{KvAuthChange, KvAuthRule, KvCaller, KvPassword, KvReply, KvRequirement, KvSecret};
+use quorate_machine::{Command, Image, Reply};
+use quorate_state::feature::ETCD_OPERATIONS;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -50,10 +50,11 @@ use crate::convert::auth as convert;
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::replica_api::{self, ReplicaApi};
+use password::Passwords;
+
 pub use checker::TokenChecker;
 pub(crate) use credentials::Credentials;
 pub(crate) use guard::Guard;
-use password::Passwords;
 
 pub(crate) struct Auth<R> {
     replica: R,
@@ -78,10 +79,10 @@ impl<R: ReplicaApi> Auth<R> {
         change: KvAuthChange,
         deadline: Instant,
     ) -> Result<Option<ResponseHeader>, Status> {
-        let command = Command::KvAuth(change);
+        let command = Command::from(change);
         let result = self.guard.propose(&self.replica, credentials, command, deadline);
         match result.await? {
-            Reply::KvAuthChanged { revision } => Ok(Some(self.replica.header(revision))),
+            Reply::Kv(KvReply::AuthChanged { revision }) => Ok(Some(self.replica.header(revision))),
             _ => Err(error::unexpected()),
         }
     }
@@ -100,7 +101,7 @@ impl<R: ReplicaApi> Auth<R> {
     async fn authorized_read(
         &self,
         metadata: &MetadataMap,
-        need: &KvNeed<'_>,
+        need: &KvRequirement<'_>,
     ) -> Result<(Option<ResponseHeader>, Image), Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         let image = self.current_image(deadline).await?;
@@ -128,7 +129,7 @@ impl<R: ReplicaApi> Auth<R> {
     ) -> Result<KvPassword, Status> {
         let required = self
             .guard
-            .require(&self.replica, credentials, &KvNeed::Root, deadline);
+            .require(&self.replica, credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
         let has_bcrypt = self.current_image(deadline).await?.feature_level() >= ETCD_OPERATIONS;
         match password {
@@ -147,7 +148,7 @@ impl<R: ReplicaApi> Auth<R> {
             return Ok(secret.clone());
         }
         let secret = random_secret();
-        let command = Command::KvAuth(KvAuthChange::InitSecret { secret });
+        let command = Command::from(KvAuthChange::InitSecret { secret });
         replica_api::propose(&self.replica, command, deadline).await?;
         // A concurrent login may have set its own first.
         let image = self.current_image(deadline).await?;
@@ -183,7 +184,9 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     }
 
     async fn auth_status(&self, request: Request<AuthStatusRequest>) -> RpcResult<AuthStatusResponse> {
-        let (header, image) = self.authorized_read(request.metadata(), &KvNeed::Root).await?;
+        let (header, image) = self
+            .authorized_read(request.metadata(), &KvRequirement::Root)
+            .await?;
         let auth = image.kv_auth();
         Ok(Response::new(AuthStatusResponse {
             header,
@@ -251,7 +254,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     async fn user_get(&self, request: Request<AuthUserGetRequest>) -> RpcResult<AuthUserGetResponse> {
         let name = &request.get_ref().name;
         let (header, image) = self
-            .authorized_read(request.metadata(), &KvNeed::User(name))
+            .authorized_read(request.metadata(), &KvRequirement::User(name))
             .await?;
         let user = image.kv_auth().user(name);
         let user = user.ok_or_else(|| error::rule(KvAuthRule::UserNotFound))?;
@@ -260,7 +263,9 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     }
 
     async fn user_list(&self, request: Request<AuthUserListRequest>) -> RpcResult<AuthUserListResponse> {
-        let (header, image) = self.authorized_read(request.metadata(), &KvNeed::Root).await?;
+        let (header, image) = self
+            .authorized_read(request.metadata(), &KvRequirement::Root)
+            .await?;
         let users = image.kv_auth().users().map(|(name, _)| name.to_owned()).collect();
         Ok(Response::new(AuthUserListResponse { header, users }))
     }
@@ -331,7 +336,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> RpcResult<AuthRoleGetResponse> {
         let role = &request.get_ref().role;
         let (header, image) = self
-            .authorized_read(request.metadata(), &KvNeed::Role(role))
+            .authorized_read(request.metadata(), &KvRequirement::Role(role))
             .await?;
         let permissions = image.kv_auth().role(role);
         let permissions = permissions.ok_or_else(|| error::rule(KvAuthRule::RoleNotFound))?;
@@ -340,7 +345,9 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     }
 
     async fn role_list(&self, request: Request<AuthRoleListRequest>) -> RpcResult<AuthRoleListResponse> {
-        let (header, image) = self.authorized_read(request.metadata(), &KvNeed::Root).await?;
+        let (header, image) = self
+            .authorized_read(request.metadata(), &KvRequirement::Root)
+            .await?;
         let roles = image.kv_auth().roles().map(str::to_owned).collect();
         Ok(Response::new(AuthRoleListResponse { header, roles }))
     }

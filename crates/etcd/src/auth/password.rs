@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base64::Engine;
 use bytes::Bytes;
 use quorate_host::entropy;
-use quorate_replica::machine::{KvPassword, KvPasswordKind};
+use quorate_kv::{KvPassword, KvPasswordKind};
 use quorate_types::limits::KV_BCRYPT_COST_MAX;
 use ring::{hmac, pbkdf2};
 use tokio::runtime::Handle;

@@ -5,7 +5,8 @@
 //! name, and the caller is authorised before each attempt. Even with the secret, a user reaches only its own
 //! results, and never those of a replica or of the coordinator API.
 
-use quorate_replica::machine::{Command, Image, KvAuthRule, Refusal, Reply, RequestId};
+use quorate_kv::{KvAuthRule, KvCommand, KvRejection};
+use quorate_machine::{Command, Image, Rejection, Reply, RequestId};
 use quorate_types::ClientId;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
@@ -41,7 +42,8 @@ impl Guard {
             // Many clients have certificates and no users. They take no image of the state, which would slow
             // down writes.
             if let Some(caller) = self.certificate_user(credentials) {
-                return replica_api::propose(replica, Command::By(caller, Box::new(command)), deadline).await;
+                return replica_api::propose(replica, Command::AsUser(caller, Box::new(command)), deadline)
+                    .await;
             }
         }
         let mut image = replica.local_image()?;
@@ -49,7 +51,7 @@ impl Guard {
             let proposal = self
                 .build_proposal(replica, image, credentials, &command, deadline)
                 .await?;
-            if proposal.grows_kv() && replica.space().is_full() {
+            if proposal.as_kv().is_some_and(KvCommand::grows_store) && replica.space().is_full() {
                 return Err(error::no_space());
             }
             match replica
@@ -58,9 +60,9 @@ impl Guard {
                 .map_err(error::unavailable)?
             {
                 Ok(reply) => return Ok(reply),
-                Err(Refusal::KvAuth {
+                Err(Rejection::Kv(KvRejection::Auth {
                     rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
-                }) => image = replica.read(deadline).await.map_err(error::unavailable)?,
+                })) => image = replica.read(deadline).await.map_err(error::unavailable)?,
                 Err(rejection) => return Err(error::rejected(rejection)),
             }
         }
@@ -79,13 +81,13 @@ impl Guard {
         command: &Command,
         deadline: Instant,
     ) -> Result<Command, Status> {
-        let Some(need) = command.need() else {
+        let Some(need) = command.as_kv().and_then(KvCommand::requirement) else {
             return Ok(command.clone());
         };
         let admitted = self.admit(replica, image, credentials, &need, deadline).await;
         let (_, caller) = admitted.map_err(error::denied)?;
         Ok(match caller {
-            Some(caller) => Command::By(caller, Box::new(command.clone())),
+            Some(caller) => Command::AsUser(caller, Box::new(command.clone())),
             None => command.clone(),
         })
     }
@@ -134,7 +136,7 @@ impl Guard {
                 .build_proposal(replica, image, credentials, &command, deadline)
                 .await?;
         }
-        if command.grows_kv() && replica.space().is_full() {
+        if command.as_kv().is_some_and(KvCommand::grows_store) && replica.space().is_full() {
             return Err(error::no_space());
         }
         let result = replica.propose_proxied(command, request, deadline).await;
@@ -144,11 +146,11 @@ impl Guard {
         };
         let outcome = match rejection {
             // This rejects the client's registration, and says nothing about the write.
-            Refusal::ClientLimit => return Err(error::rejected(rejection)),
-            Refusal::ClientUnknown { .. } => proxy::EXPIRED,
-            Refusal::KvAuth {
+            Rejection::ClientLimit => return Err(error::rejected(rejection)),
+            Rejection::ClientUnknown { .. } => proxy::EXPIRED,
+            Rejection::Kv(KvRejection::Auth {
                 rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
-            } => proxy::REJECTED_STALE,
+            }) => proxy::REJECTED_STALE,
             _ => proxy::REJECTED,
         };
         let mut status = error::rejected(rejection);

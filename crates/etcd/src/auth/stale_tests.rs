@@ -9,7 +9,8 @@ use quorate_api::etcdserverpb::{
     AlarmRequest, HashKvRequest, HashRequest, MemberListRequest, MemberRemoveRequest, MoveLeaderRequest,
     RangeRequest, SnapshotRequest,
 };
-use quorate_replica::machine::{Command, KvAuthChange, KvNeed};
+use quorate_kv::{KvAuthChange, KvRequirement};
+use quorate_machine::Command;
 use tokio::time::{Instant, advance};
 use tonic::{Request, Status};
 
@@ -92,7 +93,7 @@ async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
             .await
             .map(drop),
         "LeaseKeepAlive" => {
-            let (credentials, need) = (Credentials::default(), KvNeed::WriteLease(7));
+            let (credentials, need) = (Credentials::default(), KvRequirement::WriteLease(7));
             let required = guard.require_for_keepalive(replica, &credentials, &need, Instant::now());
             required.await.map_err(error::denied)
         }
@@ -133,7 +134,7 @@ async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
     kv.range(serializable("one")).await.unwrap();
     kv.replica.start_lagging(false);
     let (user, role) = ("one".to_owned(), "r".to_owned());
-    let revoke = Command::KvAuth(KvAuthChange::RevokeRole { user, role });
+    let revoke = Command::from(KvAuthChange::RevokeRole { user, role });
     kv.replica.apply_all([as_root(&kv.replica, revoke)]);
     advance(BARRIER_VALID_FOR).await;
     let status = kv.range(serializable("one")).await.expect_err("revoked");

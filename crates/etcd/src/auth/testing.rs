@@ -1,9 +1,8 @@
 //! Users for the tests of every service.
 
 use bytes::Bytes;
-use quorate_replica::machine::{
-    Command, KvAccess, KvAuthChange, KvCaller, KvPassword, KvPasswordKind, KvPermission, KvSecret,
-};
+use quorate_kv::{KvAccess, KvAuthChange, KvCaller, KvPassword, KvPasswordKind, KvPermission, KvSecret};
+use quorate_machine::Command;
 use tonic::Request;
 
 use super::Guard;
@@ -51,7 +50,7 @@ pub(crate) fn enable_auth(replica: &TestReplica) {
         permission(KvAccess::Write, "c"),
         KvAuthChange::Enable { secret: secret() },
     ];
-    replica.apply_all(changes.map(Command::KvAuth));
+    replica.apply_all(changes.map(Command::from));
 }
 
 /// A request with the user's token, or without a token if `user` is empty.
@@ -70,5 +69,5 @@ pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
 /// The command on behalf of root.
 pub(crate) fn as_root(replica: &TestReplica, command: Command) -> Command {
     let (user, revision) = ("root".to_owned(), replica.image().kv_auth().revision());
-    Command::By(KvCaller { user, revision }, Box::new(command))
+    Command::AsUser(KvCaller { user, revision }, Box::new(command))
 }

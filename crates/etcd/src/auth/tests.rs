@@ -468,7 +468,7 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
 
 #[tokio::test]
 async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working() {
-    use quorate_replica::machine::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
+    use quorate_kv::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
     let replica = TestReplica::at_first_feature_level();
     let raise = |level| {
         assert!(matches!(

@@ -9,7 +9,7 @@
 //! (8 bytes, big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user name, and an
 //! HMAC-SHA-256 of all of these.
 
-use quorate_replica::machine::{KvCaller, KvSecret};
+use quorate_kv::{KvCaller, KvSecret};
 use ring::hmac;
 
 /// The headers that carry a token; the first that is present counts. HTTP clients use the second.

@@ -13,7 +13,8 @@ use quorate_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     TxnRequest, TxnResponse,
 };
-use quorate_replica::machine::{Image, KvOrder, KvRange, KvTarget, Refusal};
+use quorate_kv::{KvOrder, KvRange, KvTarget};
+use quorate_machine::{Image, Rejection};
 
 use crate::convert::unsigned;
 
@@ -133,7 +134,7 @@ impl Enqueued {
 
 impl QueueEntry {
     /// The waiter's position in `image`.
-    pub(super) fn position_in(&self, image: &Image) -> Result<QueuePosition, Refusal> {
+    pub(super) fn position_in(&self, image: &Image) -> Result<QueuePosition, Rejection> {
         let create_revision = unsigned(self.create_revision);
         let own = KvRange {
             key: self.key.clone(),

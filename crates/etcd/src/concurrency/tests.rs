@@ -2,7 +2,8 @@
 
 use quorate_api::v3lockpb::lock_server::Lock as _;
 use quorate_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use quorate_replica::machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
@@ -61,7 +62,9 @@ async fn waiters_acquire_the_lock_in_request_order() {
     assert_eq!(acquired(second.await.unwrap()), (7, bytes("l/2")));
     assert!(!third.is_finished());
     // An expiry has the same effect as this revocation.
-    fixture.replica.apply_all([Command::RevokeKvLease { lease: 2 }]);
+    fixture
+        .replica
+        .apply_all([Command::Kv(KvCommand::RevokeLease { lease: 2 })]);
     assert_eq!(acquired(third.await.unwrap()), (8, bytes("l/3")));
 }
 
@@ -135,7 +138,9 @@ async fn a_waiter_whose_key_is_deleted_fails_at_once() {
     assert_eq!(error_of(deleted.await.unwrap()), expired());
     let revoked = spawn_lock(&fixture, request(3));
     fixture.wait_for_key("l/3", true).await;
-    fixture.replica.apply_all([Command::RevokeKvLease { lease: 3 }]);
+    fixture
+        .replica
+        .apply_all([Command::Kv(KvCommand::RevokeLease { lease: 3 })]);
     assert_eq!(error_of(revoked.await.unwrap()), expired());
     assert!(fixture.has("l/1"));
 }

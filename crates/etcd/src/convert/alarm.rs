@@ -4,8 +4,9 @@
 //! quota is used up.
 
 use quorate_api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use quorate_kv::{KvAlarm, KvAlarmKind};
+use quorate_machine::Image;
 use quorate_replica::KvSpace;
-use quorate_replica::machine::{Image, KvAlarm, KvAlarmKind};
 use quorate_types::NodeId;
 
 /// The alarms that the replica `member` reports, ascending.

@@ -3,7 +3,7 @@
 use quorate_api::authpb::Permission;
 use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
-use quorate_replica::machine::{KvAccess, KvAuthChange, KvAuthRule, KvPermission};
+use quorate_kv::{KvAccess, KvAuthChange, KvAuthRule, KvPermission};
 
 /// Converts a grant. An unknown permission type is rejected, whereas etcd stores it and it permits nothing.
 pub(crate) fn grant_permission(request: &AuthRoleGrantPermissionRequest) -> Result<KvAuthChange, KvAuthRule> {

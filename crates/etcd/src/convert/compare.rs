@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_api::etcdserverpb::Compare;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_replica::machine::{KvCompare, KvOperand, KvRelation};
+use quorate_kv::{KvCompare, KvOperand, KvRelation};
 
 /// A version is never negative, so these compares are true always, never, and if the key exists.
 const ALWAYS: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(-1));

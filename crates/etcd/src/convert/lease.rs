@@ -4,8 +4,9 @@ use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseStatus,
     LeaseTimeToLiveResponse, ResponseHeader,
 };
+use quorate_kv::{KvCommand, KvLeases};
+use quorate_machine::Command;
 use quorate_replica::KvLeaseTime;
-use quorate_replica::machine::{Command, KvLeases};
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 
 use super::signed;
@@ -30,7 +31,7 @@ pub(crate) fn grant(
         return Err(Invalid::TtlTooLarge);
     }
     let ttl_s = ttl_max_s.map_or(ttl_s, |max| ttl_s.min(max));
-    Ok((lease, ttl_s, Command::GrantKvLease { lease, ttl_s }))
+    Ok((lease, ttl_s, Command::Kv(KvCommand::GrantLease { lease, ttl_s })))
 }
 
 pub(crate) fn granted(header: ResponseHeader, lease: i64, ttl_s: u64) -> LeaseGrantResponse {
@@ -72,7 +73,7 @@ pub(crate) fn time_to_live(
 }
 
 pub(crate) fn leases(header: ResponseHeader, leases: &KvLeases) -> LeaseLeasesResponse {
-    let status = |lease: quorate_replica::machine::KvLease| LeaseStatus {
+    let status = |lease: quorate_kv::KvLease| LeaseStatus {
         id: lease.grant.lease,
     };
     LeaseLeasesResponse {

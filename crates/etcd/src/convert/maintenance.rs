@@ -3,8 +3,8 @@
 
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_api::etcdserverpb::{DowngradeRequest, ResponseHeader, StatusResponse};
+use quorate_kv::KvAlarm;
 use quorate_replica::KvSpace;
-use quorate_replica::machine::KvAlarm;
 use quorate_types::{Index, NodeId};
 
 use super::{alarm, signed};
@@ -86,7 +86,7 @@ fn is_release(version: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_replica::machine::KvAlarmKind;
+    use quorate_kv::KvAlarmKind;
 
     use super::*;
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use quorate_api::etcdserverpb as pb;
-use quorate_replica::machine::PendingMember;
+use quorate_kv::PendingMember;
 use quorate_replica::{MemberChange, Relocation};
 use quorate_types::{Member, NodeId, check_address};
 

@@ -6,7 +6,8 @@ use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use quorate_replica::machine::{Command, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
+use quorate_kv::{KvCommand, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
+use quorate_machine::Command;
 
 use super::{compare, overlap, unsigned};
 use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
@@ -87,7 +88,7 @@ pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invali
     check_txn(&request, limits.txn_ops, TXN_DEPTH_MAX)?;
     overlap::check(&request)?;
     check_size(&request, limits)?;
-    Ok(Command::Kv(convert_txn(request)?))
+    Ok(Command::from(convert_txn(request)?))
 }
 
 /// Whether a transaction has ranges and all of them accept a stale state. Compares alone never do.
@@ -100,11 +101,11 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
 /// The quota is released at once, so `physical` has nothing more to wait for.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
     let revision = u64::try_from(request.revision).map_err(|_| Invalid::Compacted)?;
-    Ok(Command::CompactKv { revision })
+    Ok(Command::Kv(KvCommand::Compact { revision }))
 }
 
 fn single_op_txn(op: KvOp) -> Command {
-    Command::Kv(KvTxn {
+    Command::from(KvTxn {
         compares: Vec::new(),
         success: vec![op],
         failure: Vec::new(),

@@ -377,7 +377,7 @@ fn a_command_keeps_every_field_of_its_request() {
         success: vec![get("g")],
         failure: vec![nested(&[], vec![], vec![])],
     };
-    let Ok(Command::Kv(converted)) = txn(request, Limits::DEFAULT) else {
+    let Ok(Command::Kv(KvCommand::Txn(converted))) = txn(request, Limits::DEFAULT) else {
         panic!("a good transaction");
     };
     assert_eq!(converted.compares.len(), 1);
@@ -397,6 +397,9 @@ fn a_compaction_needs_a_non_negative_revision() {
             physical: true,
         })
     };
-    assert_eq!(convert_with(5), Ok(Command::CompactKv { revision: 5 }));
+    assert_eq!(
+        convert_with(5),
+        Ok(Command::Kv(KvCommand::Compact { revision: 5 }))
+    );
     assert_eq!(convert_with(-1), Err(Invalid::Compacted));
 }

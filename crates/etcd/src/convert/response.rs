@@ -9,13 +9,13 @@ use quorate_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 use quorate_api::mvccpb::KeyValue;
-use quorate_replica::machine::{KeyRow, KvRanged, KvReply, KvResult, KvResultKind, KvTxnResult};
+use quorate_kv::{KeyRow, KvRangeResult, KvResult, KvResultKind, KvTxnReply, KvTxnResult};
 use quorate_types::Revision;
 
 use super::header::HeaderFields;
 use super::signed;
 
-pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> RangeResponse {
+pub(crate) fn range(header: ResponseHeader, ranged: KvRangeResult) -> RangeResponse {
     RangeResponse {
         header: Some(header),
         kvs: ranged.rows.into_iter().map(key_value).collect(),
@@ -24,7 +24,7 @@ pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> RangeResponse {
     }
 }
 
-pub(crate) fn put(fields: &HeaderFields, reply: KvReply) -> Option<PutResponse> {
+pub(crate) fn put(fields: &HeaderFields, reply: KvTxnReply) -> Option<PutResponse> {
     let header = fields.header(reply.revision);
     match single_result(reply)? {
         KvResultKind::Put { before } => Some(put_response(header, before)),
@@ -32,7 +32,7 @@ pub(crate) fn put(fields: &HeaderFields, reply: KvReply) -> Option<PutResponse> 
     }
 }
 
-pub(crate) fn delete(fields: &HeaderFields, reply: KvReply) -> Option<DeleteRangeResponse> {
+pub(crate) fn delete(fields: &HeaderFields, reply: KvTxnReply) -> Option<DeleteRangeResponse> {
     let header = fields.header(reply.revision);
     match single_result(reply)? {
         KvResultKind::Delete { deleted, before } => Some(delete_response(header, deleted, before)),
@@ -40,12 +40,12 @@ pub(crate) fn delete(fields: &HeaderFields, reply: KvReply) -> Option<DeleteRang
     }
 }
 
-pub(crate) fn txn(fields: &HeaderFields, reply: KvReply) -> TxnResponse {
+pub(crate) fn txn(fields: &HeaderFields, reply: KvTxnReply) -> TxnResponse {
     txn_response(fields.header(reply.revision), reply.result)
 }
 
 /// The result of a transaction of one operation.
-pub(crate) fn single_result(reply: KvReply) -> Option<KvResultKind> {
+pub(crate) fn single_result(reply: KvTxnReply) -> Option<KvResultKind> {
     let [result]: [KvResult; 1] = reply.result.results.try_into().ok()?;
     Some(result.kind)
 }
@@ -113,7 +113,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
-    use quorate_replica::machine::Row;
+    use quorate_state::Row;
     use quorate_types::{ClusterId, NodeId, Term};
 
     use super::*;
@@ -137,8 +137,8 @@ mod tests {
         }
     }
 
-    fn reply(revision: u64, results: Vec<(u64, KvResultKind)>) -> KvReply {
-        KvReply {
+    fn reply(revision: u64, results: Vec<(u64, KvResultKind)>) -> KvTxnReply {
+        KvTxnReply {
             rows_omitted: false,
             revision: Revision(revision),
             result: outcome(true, results),
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_range_response_keeps_every_field_of_a_row() {
-        let ranged = KvRanged {
+        let ranged = KvRangeResult {
             rows: vec![row("a", -3)],
             more: true,
             count: 7,
@@ -204,7 +204,7 @@ mod tests {
             )],
         );
         let results = vec![
-            (5, KvResultKind::Range(KvRanged::default())),
+            (5, KvResultKind::Range(KvRangeResult::default())),
             (6, KvResultKind::Put { before: None }),
             (6, KvResultKind::Txn(nested)),
         ];

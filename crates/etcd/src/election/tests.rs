@@ -2,7 +2,8 @@
 
 use futures_util::{FutureExt, StreamExt};
 use quorate_api::v3electionpb::election_server::Election as _;
-use quorate_replica::machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
@@ -143,7 +144,9 @@ async fn a_candidate_without_a_key_does_not_lead() {
     elected(spawn_campaign(&fixture, 1, "a")).await;
     let second = spawn_campaign(&fixture, 2, "b");
     fixture.wait_for_key("e/2", true).await;
-    fixture.replica.apply_all([Command::RevokeKvLease { lease: 2 }]);
+    fixture
+        .replica
+        .apply_all([Command::Kv(KvCommand::RevokeLease { lease: 2 })]);
     let result = second.await.unwrap().map(drop);
     assert_eq!(error_of(result), unknown("mutex: session is expired"));
 }

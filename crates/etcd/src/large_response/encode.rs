@@ -12,7 +12,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use quorate_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, ResponseHeader, TxnResponse,
 };
-use quorate_replica::machine::{KeyRow, KvRanged, KvReply, KvResultKind, KvTxnResult};
+use quorate_kv::{KeyRow, KvRangeResult, KvResultKind, KvTxnReply, KvTxnResult};
 
 use crate::convert::header::HeaderFields;
 use crate::convert::{response, signed};
@@ -42,12 +42,12 @@ enum Part {
 }
 
 impl Encoded {
-    pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> Self {
+    pub(crate) fn range(header: ResponseHeader, ranged: KvRangeResult) -> Self {
         Self::operation(header, KvResultKind::Range(ranged)).1
     }
 
     /// The response to a put or a delete.
-    pub(crate) fn single(fields: &HeaderFields, reply: KvReply) -> Option<Self> {
+    pub(crate) fn single(fields: &HeaderFields, reply: KvTxnReply) -> Option<Self> {
         let header = fields.header(reply.revision);
         Some(Self::operation(header, response::single_result(reply)?).1)
     }
@@ -71,7 +71,7 @@ impl Encoded {
     fn operation(header: ResponseHeader, kind: KvResultKind) -> (u32, Self) {
         let header = Some(header);
         match kind {
-            KvResultKind::Range(KvRanged { rows, more, count }) => {
+            KvResultKind::Range(KvRangeResult { rows, more, count }) => {
                 let rest = RangeResponse {
                     header,
                     kvs: Vec::new(),
@@ -214,7 +214,7 @@ fn put_prefix(field: u32, bytes: usize, buffer: &mut Vec<u8>) {
 /// `count`.
 pub(super) fn range_stream(
     header: ResponseHeader,
-    KvRanged { rows, more, count }: KvRanged,
+    KvRangeResult { rows, more, count }: KvRangeResult,
 ) -> impl Iterator<Item = (usize, RangeStreamResponse)> + Send + 'static {
     let (mut rows, mut is_finished) = (rows.into_iter(), false);
     std::iter::from_fn(move || {

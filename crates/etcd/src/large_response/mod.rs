@@ -16,7 +16,8 @@ use axum::body::Body;
 use bytes::Bytes;
 use quorate_api::ChunkedBody;
 use quorate_api::etcdserverpb::{RangeStreamResponse, ResponseHeader};
-use quorate_replica::machine::{Image, KeyRow, KvCost, KvRanged, KvReply, KvResultKind, KvTxnResult};
+use quorate_kv::{KeyRow, KvCost, KvRangeResult, KvResultKind, KvTxnReply, KvTxnResult};
+use quorate_machine::Image;
 use quorate_types::Revision;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -26,6 +27,7 @@ use crate::error;
 use crate::limits::{RESPONSE_BUDGET_BYTES_MIN, RESPONSE_BYTES_MAX, SMALL_RESPONSE_BYTES};
 use blocking::blocking;
 use budget::{Budget, Reservation};
+
 pub(crate) use delivery::Delivery;
 pub(crate) use encode::Encoded;
 
@@ -136,7 +138,7 @@ impl Responder {
     /// The messages of `RangeStream`.
     pub(crate) async fn stream(
         &self,
-        Built { result, reservation }: Built<KvRanged>,
+        Built { result, reservation }: Built<KvRangeResult>,
         header: ResponseHeader,
         deadline: Instant,
     ) -> Result<Delivery<RangeStreamResponse>, Status> {
@@ -196,7 +198,7 @@ impl Rows for [KeyRow] {
     }
 }
 
-impl Rows for KvRanged {
+impl Rows for KvRangeResult {
     fn fit_into(&self, bytes: usize) -> Option<usize> {
         self.rows.fit_into(bytes)
     }
@@ -215,7 +217,7 @@ impl Rows for KvTxnResult {
     }
 }
 
-impl Rows for KvReply {
+impl Rows for KvTxnReply {
     fn fit_into(&self, bytes: usize) -> Option<usize> {
         self.result.fit_into(bytes)
     }

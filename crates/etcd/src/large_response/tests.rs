@@ -7,7 +7,8 @@ use prost::Message;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest};
-use quorate_replica::machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 use tokio::time::sleep;
 use tonic::{Code, Request};
 
@@ -76,7 +77,7 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
     (large.prev_kv, large.lease) = (true, -5);
     for kv in [&chunked, &whole] {
         kv.replica
-            .apply_all([Command::GrantKvLease { lease: -5, ttl_s: 60 }]);
+            .apply_all([Command::Kv(KvCommand::GrantLease { lease: -5, ttl_s: 60 })]);
         kv.put(Request::new(large.clone())).await.unwrap();
     }
     let ranges = [
@@ -266,7 +267,7 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
 async fn a_lease_is_renewed_during_a_scan() {
     let kv = service(0, 0);
     kv.replica
-        .apply_all([Command::GrantKvLease { lease: 1, ttl_s: 60 }]);
+        .apply_all([Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 })]);
     let deadline = Instant::now() + Duration::from_secs(60);
     let scan = async move {
         let renew = || {

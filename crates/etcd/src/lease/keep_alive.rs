@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::{Stream, StreamExt, stream};
 use quorate_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use quorate_replica::machine::KvNeed;
+use quorate_kv::KvRequirement;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -137,7 +137,7 @@ impl<R: ReplicaApi> Renewer<R> {
             return Err(error::stopped());
         }
         let deadline = Instant::now() + deadline::REQUEST_TIMEOUT_MAX;
-        let need = KvNeed::WriteLease(lease);
+        let need = KvRequirement::WriteLease(lease);
         let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
         required.await.map_err(error::denied)?;
         // Before the renewal, as in etcd: the revision must not be later than a revoke that follows it.

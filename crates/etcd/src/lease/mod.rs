@@ -22,7 +22,8 @@ use quorate_api::etcdserverpb::{
     LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use quorate_host::{Connection, entropy};
-use quorate_replica::machine::{Command, KvNeed, Reply};
+use quorate_kv::{KvCommand, KvReply, KvRequirement};
+use quorate_machine::{Command, Reply};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
@@ -81,7 +82,7 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
                 .map_err(error::invalid)?;
         let result = self.guard.propose(&self.replica, &credentials, command, deadline);
         match result.await? {
-            Reply::KvLeaseGranted { revision } => {
+            Reply::Kv(KvReply::LeaseGranted { revision }) => {
                 let header = self.replica.header(revision);
                 Ok(Response::new(convert::granted(header, lease, ttl_s)))
             }
@@ -92,12 +93,12 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
     async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> RpcResult<LeaseRevokeResponse> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
-        let command = Command::RevokeKvLease {
+        let command = Command::Kv(KvCommand::RevokeLease {
             lease: request.into_inner().id,
-        };
+        });
         let result = self.guard.propose(&self.replica, &credentials, command, deadline);
         match result.await? {
-            Reply::KvLeaseRevoked { revision } => {
+            Reply::Kv(KvReply::LeaseRevoked { revision }) => {
                 let header = Some(self.replica.header(revision));
                 Ok(Response::new(LeaseRevokeResponse { header }))
             }
@@ -134,9 +135,9 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let lease = request.id;
         let need = if request.keys {
-            KvNeed::ReadLease(lease)
+            KvRequirement::ReadLease(lease)
         } else {
-            KvNeed::Known
+            KvRequirement::Authenticated
         };
         let required = self.guard.require(&self.replica, &credentials, &need, deadline);
         required.await.map_err(error::denied)?;
@@ -161,7 +162,7 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
         let image = self.replica.read(deadline).await.map_err(error::unavailable)?;
-        let need = KvNeed::ReadLeases;
+        let need = KvRequirement::ReadLeases;
         let image = self
             .guard
             .check_read(&self.replica, image, &credentials, &need, deadline)

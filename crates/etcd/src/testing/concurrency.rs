@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_replica::machine::KvRange;
+use quorate_kv::KvRange;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

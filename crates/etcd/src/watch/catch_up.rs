@@ -11,7 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_replica::machine::{ChangeSet, Image};
+use quorate_machine::Image;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
 use super::watches::{Watch, WatchId, Watches};

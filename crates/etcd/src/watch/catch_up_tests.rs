@@ -1,6 +1,7 @@
 //! Tests of reading the history in pages.
 
-use quorate_replica::machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 
 use super::*;
 use crate::testing::{TestReplica, delete_command, put_command};
@@ -109,7 +110,7 @@ fn recently_compacted_revisions_can_still_be_read() {
     replica.apply_all([
         put_command("a", "4"),
         delete_command("a", ""),
-        Command::CompactKv { revision: 9 },
+        Command::Kv(KvCommand::Compact { revision: 9 }),
     ]);
     let mut watches = unsynced(&[(1, "a", "", 7), (2, "a", "", 9)]);
     let page = read(&mut watches, &replica.image());
@@ -148,7 +149,7 @@ fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
 fn a_watch_at_a_bumped_revision_waits_for_the_next_write() {
     let image = replica_with_history().image().with_bumped_revisions(100).unwrap();
     let records = image.snapshot_records().map(Ok::<_, std::convert::Infallible>);
-    let restored = quorate_replica::machine::Machine::restore(records).unwrap();
+    let restored = quorate_machine::Machine::restore(records).unwrap();
     let mut watches = unsynced(&[(1, "a", "", 106), (2, "a", "", 107)]);
     let page = read(&mut watches, &restored.image());
     let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
 use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
-use quorate_replica::machine::{Change, ChangeSet, KeyRow, Row};
+use quorate_kv::KeyRow;
+use quorate_state::{Change, ChangeSet, Row};
 
 use super::keys::Keys;
 use crate::convert::response::key_value;

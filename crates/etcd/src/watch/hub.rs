@@ -9,7 +9,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_replica::machine::{ChangeSet, Image};
+use quorate_machine::Image;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use quorate_replica::machine::{Change, Command, KvOp, KvPut, KvTxn};
+use quorate_kv::{KvOp, KvPut, KvTxn};
+use quorate_machine::Command;
+use quorate_state::Change;
 
 use super::*;
 use crate::testing::TestReplica;
@@ -61,7 +63,7 @@ async fn a_large_change_set_is_delivered_once() {
             ..KvPut::default()
         })
     };
-    replica.apply_all([Command::Kv(KvTxn {
+    replica.apply_all([Command::from(KvTxn {
         success: (0..4 * CHANGES_PER_LOOKUP).map(put).collect(),
         ..KvTxn::default()
     })]);

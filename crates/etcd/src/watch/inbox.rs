@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_replica::machine::ChangeSet;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 use tokio::sync::Notify;
 

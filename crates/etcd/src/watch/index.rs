@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use quorate_replica::machine::Change;
+use quorate_state::Change;
 
 use super::keys::Keys;
 use super::ranges::Ranges;

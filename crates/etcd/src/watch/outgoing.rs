@@ -11,7 +11,7 @@ use std::vec::IntoIter;
 
 use quorate_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use quorate_api::mvccpb::{Event, KeyValue};
-use quorate_replica::machine::ChangeSet;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
 use super::events::events;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
-use quorate_replica::machine::{Change, Row};
+use quorate_state::{Change, Row};
 use quorate_types::{ClusterId, NodeId, Term};
 
 use super::*;

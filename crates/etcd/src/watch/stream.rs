@@ -14,7 +14,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use quorate_replica::machine::{Image, KvNeed};
+use quorate_kv::KvRequirement;
+use quorate_machine::Image;
 use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -424,7 +425,7 @@ impl<R: ReplicaApi> Caller<R> {
             credentials,
         } = self;
         let smallest_key = Bytes::from_static(&[0]);
-        let need = KvNeed::Read {
+        let need = KvRequirement::Read {
             key: if request.key.is_empty() {
                 &smallest_key
             } else {

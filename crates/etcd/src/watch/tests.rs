@@ -6,7 +6,8 @@ use futures_util::FutureExt;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest};
-use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
+use quorate_kv::{KvCommand, KvOp, KvPut, KvTxn};
+use quorate_machine::Command;
 use quorate_types::Revision;
 use tonic::Code;
 
@@ -208,7 +209,7 @@ async fn a_synced_watch_misses_nothing_when_everything_is_compacted() {
     fixture.replica.apply_all([
         put_command("a", "1"),
         delete_command("a", ""),
-        Command::CompactKv { revision: 3 },
+        Command::Kv(KvCommand::Compact { revision: 3 }),
     ]);
     assert_eq!(summarize(&client.next().await), events(0, 2, &["+a=1@2"]));
     assert_eq!(summarize(&client.next().await), events(0, 3, &["-a=@3"]));
@@ -453,7 +454,7 @@ async fn a_large_revision_is_fragmented_only_on_request() {
             ..KvPut::default()
         })
     };
-    fixture.replica.apply_all([Command::Kv(KvTxn {
+    fixture.replica.apply_all([Command::from(KvTxn {
         success: ["a", "b", "c", "d", "e"].map(put).into(),
         ..KvTxn::default()
     })]);

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_replica::machine::ChangeSet;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 
 use super::events::EventFilter;

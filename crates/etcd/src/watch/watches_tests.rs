@@ -1,7 +1,7 @@
 //! Tests of which watches receive a change set.
 
 use bytes::Bytes;
-use quorate_replica::machine::Change;
+use quorate_state::Change;
 
 use super::*;
 use crate::watch::testing::watch;

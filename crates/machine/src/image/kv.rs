@@ -3,31 +3,33 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_kv::{
+    KvAlarm, KvAuth, KvAuthRule, KvCaller, KvCommand, KvCost, KvHash, KvLease, KvLeases, KvRange,
+    KvRangeResult, KvReply, KvRequirement, KvTxn, KvTxnReply, PendingMember,
+};
+use quorate_state::{ChangeSet, Compacted};
 use quorate_types::Revision;
 
 use super::Image;
 use crate::command::Command;
-use crate::domain::kv::{self, KvRange, KvRanged, KvReply, KvTxn};
-use crate::keyspace::{ChangeSet, Compacted};
-use crate::refusal::{KvAuthRule, Refusal};
+use crate::rejection::Rejection;
 use crate::reply::{Outcome, Reply};
-use crate::user::{KvAuth, KvCaller, KvCost, KvHash, KvLease, KvLeases, KvNeed};
 
 impl Image {
     /// Reads a range, at the current revision or an older one.
     ///
     /// # Errors
     /// A rejection if the revision is compacted or in the future.
-    pub fn kv_range(&self, range: &KvRange) -> Result<KvRanged, Refusal> {
-        self.state.kv.range(range)
+    pub fn kv_range(&self, range: &KvRange) -> Result<KvRangeResult, Rejection> {
+        Ok(self.state.kv.range(range)?)
     }
 
     /// Evaluates a transaction that [only reads](KvTxn::is_read_only). The caller checks permissions.
     ///
     /// # Errors
     /// A rejection if a range's revision is compacted or in the future.
-    pub fn kv_read_txn(&self, txn: &KvTxn) -> Result<KvReply, Refusal> {
-        kv::read(&self.state.kv, txn)
+    pub fn kv_read_txn(&self, txn: &KvTxn) -> Result<KvTxnReply, Rejection> {
+        Ok(quorate_kv::read_txn(&self.state.kv, txn)?)
     }
 
     /// Whether a range is certain to visit at most `keys_max` keys. The check itself stops at that limit.
@@ -68,9 +70,13 @@ impl Image {
     #[must_use]
     pub fn complete(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
         match (command, outcome) {
-            (Command::By(_, command), outcome) => self.complete(command, outcome),
-            (Command::Kv(txn), Ok(Reply::Kv(reply))) if reply.rows_omitted => {
-                Some(Ok(Reply::Kv(kv::rebuild(&self.state.kv, txn, reply)?)))
+            (Command::AsUser(_, command), outcome) => self.complete(command, outcome),
+            (Command::Kv(KvCommand::Txn(txn)), Ok(Reply::Kv(KvReply::Txn(reply)))) if reply.rows_omitted => {
+                Some(Ok(Reply::Kv(KvReply::Txn(quorate_kv::rebuild_rows(
+                    &self.state.kv,
+                    txn,
+                    reply,
+                )?))))
             }
             (_, outcome) => Some(outcome),
         }
@@ -80,8 +86,8 @@ impl Image {
     ///
     /// # Errors
     /// A rejection if the revision is compacted or in the future.
-    pub fn kv_hash(&self, revision: u64) -> Result<KvHash, Refusal> {
-        self.state.kv.hash(revision)
+    pub fn kv_hash(&self, revision: u64) -> Result<KvHash, Rejection> {
+        Ok(self.state.kv.hash(revision)?)
     }
 
     /// The approximate memory size of the keys and all their readable versions, in bytes. O(1).
@@ -93,7 +99,7 @@ impl Image {
     /// The number of keys. O(1).
     #[must_use]
     pub fn kv_key_count(&self) -> u64 {
-        self.state.kv.rows().len() as u64
+        self.state.kv.rows().row_count() as u64
     }
 
     /// The current revision of the etcd store.
@@ -136,8 +142,12 @@ impl Image {
     ///
     /// # Errors
     /// The rule that denies the request.
-    pub fn kv_permits(&self, caller: Option<&KvCaller>, need: &KvNeed<'_>) -> Result<(), KvAuthRule> {
-        self.state.kv.permits(caller, need)
+    pub fn kv_permits(
+        &self,
+        caller: Option<&KvCaller>,
+        requirement: &KvRequirement<'_>,
+    ) -> Result<(), KvAuthRule> {
+        self.state.kv.permits(caller, requirement)
     }
 
     /// The compacted revision, which is the oldest that can be read; 0 before the first compaction.
@@ -163,5 +173,17 @@ impl Image {
         from: Revision,
     ) -> Result<impl Iterator<Item = Arc<ChangeSet>> + Send + use<>, Compacted> {
         self.state.kv.history(from)
+    }
+
+    /// The alarms that clients have raised, ascending.
+    #[must_use]
+    pub fn kv_alarms(&self) -> Vec<KvAlarm> {
+        quorate_kv::active_alarms(&self.state.metadata().rows)
+    }
+
+    /// The pending members, ascending by node id. Some may have started already.
+    #[must_use]
+    pub fn pending_members(&self) -> Vec<PendingMember> {
+        quorate_kv::pending_members(&self.state.metadata().rows)
     }
 }

@@ -4,38 +4,39 @@
 //! proportion to its rows. The code that hands out an image must ensure that it is recent enough for the
 //! read.
 
-mod catalog;
-mod data;
-mod import;
-mod index;
 mod kv;
-mod operations;
-mod query;
-mod roles;
-mod sessions;
-mod work;
 
+use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::outcome::decode_outcome;
+use crate::snapshot::write::write;
 use bytes::Bytes;
-use quorate_types::{Index, LogTime, Revision};
+use quorate_coordinator::CoordinatorState;
+use quorate_state::Inconsistency;
+use quorate_types::{ClientId, Index};
 
-use crate::audit::{self, Damage};
-use crate::domain::timestamp;
-use crate::keyspace::{Compacted, HistoryIter, Row};
-use crate::resource::{Resource, ResourceKind};
+use crate::clients::IdleClient;
+use crate::command::Command;
+use crate::rejection::Rejection;
+use crate::reply::Outcome;
 use crate::state::State;
-use crate::work::leadership;
-use crate::{digest, snapshot};
+use crate::{audit, digest};
 
-pub use import::KvImport;
-
-/// An immutable copy of the state. Cloning is O(1).
+/// An immutable copy of the state, which dereferences to the coordinator's part. Cloning is O(1).
 #[derive(Debug, Clone)]
 pub struct Image {
     /// Behind a pointer, because every read clones an image, and a large one would enlarge every future that
     /// holds it.
-    state: Arc<State>,
+    pub(crate) state: Arc<State>,
+}
+
+impl Deref for Image {
+    type Target = CoordinatorState;
+
+    fn deref(&self) -> &CoordinatorState {
+        &self.state.coordinator
+    }
 }
 
 /// The number of objects of each kind in a state.
@@ -80,36 +81,6 @@ impl Image {
         self.state.position
     }
 
-    /// Revision of the metadata.
-    #[must_use]
-    pub fn revision(&self) -> Revision {
-        self.state.meta.revision()
-    }
-
-    /// The highest proposer timestamp in the log so far.
-    #[must_use]
-    pub fn log_time(&self) -> LogTime {
-        self.state.log_time
-    }
-
-    /// The Unix time, in milliseconds, from which no timestamp has been allocated.
-    #[must_use]
-    pub fn timestamp_bound_ms(&self) -> u64 {
-        timestamp::bound_ms(&self.state.meta)
-    }
-
-    /// The replicated feature level.
-    #[must_use]
-    pub fn feature_level(&self) -> u32 {
-        self.state.head.feature_level
-    }
-
-    /// The last id that was allocated, for any kind of object. Objects created later have larger ids.
-    #[must_use]
-    pub fn last_id(&self) -> u64 {
-        self.state.head.last_id
-    }
-
     /// The digest of everything that replicas must agree on at this position. O(1).
     #[must_use]
     pub fn digest(&self) -> u128 {
@@ -125,10 +96,7 @@ impl Image {
 
     /// Checks that every row decodes, that indexes match their objects, and that counts and digests are
     /// correct. O(n log n), so it is meant for tests and for diagnosing a replica.
-    ///
-    /// # Errors
-    /// [`Damage`] names the first inconsistency.
-    pub fn audit(&self) -> Result<(), Damage> {
+    pub fn audit(&self) -> Result<(), Inconsistency> {
         audit::state(&self.state)
     }
 
@@ -136,21 +104,21 @@ impl Image {
     #[must_use]
     pub fn counts(&self) -> Counts {
         let State {
-            meta,
+            coordinator,
             kv,
-            head,
             clients,
             ..
         } = &*self.state;
+        let (meta, counts) = (&coordinator.metadata.rows, coordinator.object_counts);
         Counts {
-            databases: head.tally.databases,
-            collections: head.tally.collections,
-            partitions: head.tally.partitions,
-            aliases: head.tally.aliases,
-            sessions: head.tally.sessions,
+            databases: counts.databases,
+            collections: counts.collections,
+            partitions: counts.partitions,
+            aliases: counts.aliases,
+            sessions: counts.sessions,
             clients: clients.len() as u64,
-            answers: clients.answers() as u64,
-            rows: (meta.len() + kv.rows().len()) as u64,
+            answers: clients.results() as u64,
+            rows: (meta.row_count() + kv.rows().row_count()) as u64,
             row_bytes: meta.bytes() + kv.rows().bytes(),
             history_changes: (meta.history().changes() + kv.rows().history().changes()) as u64,
             history_bytes: (meta.history().bytes() + kv.rows().history().bytes()) as u64,
@@ -158,41 +126,49 @@ impl Image {
     }
 }
 
-/// Watches and snapshots.
+/// Request ids, feature levels and snapshots.
 impl Image {
-    /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
-    /// image.
-    ///
-    /// # Errors
-    /// [`Compacted`] names the floor when `from` lies below it.
-    pub fn history(&self, from: Revision) -> Result<HistoryIter, Compacted> {
-        self.state.meta.history().since(from)
+    /// Whether a client is registered.
+    #[must_use]
+    pub fn is_registered(&self, client: ClientId) -> bool {
+        self.state.clients.get(client).is_some()
     }
 
-    /// The first revision whose changes are kept.
+    /// The cached result of a request; `None` if there is none, or the client has acknowledged it.
     #[must_use]
-    pub fn history_floor(&self) -> Revision {
-        self.state.meta.history().floor()
+    pub fn cached_result(&self, client: ClientId, sequence: u64) -> Option<Outcome> {
+        decode_outcome(self.state.clients.get(client)?.results.get(&sequence)?)
+    }
+
+    /// The clients that the leader should evict: those idle for too long in log time, and the least recently
+    /// used above the limit. Returns no more than one command may evict. Scans all clients, so do not call it
+    /// for every entry.
+    #[must_use]
+    pub fn clients_to_evict(&self) -> Vec<IdleClient> {
+        self.state.clients.to_evict(self.state.metadata().log_time)
+    }
+
+    /// Checks that every member can decode `command`. A replica of an earlier release stops at an entry that
+    /// it does not know, so check a command of a recent feature level before proposing it.
+    pub fn supports(&self, command: &Command) -> Result<(), Rejection> {
+        let (needs, has) = (command.feature_level(), self.feature_level());
+        if needs > has {
+            Err(Rejection::FeatureLevel { needs, has })
+        } else {
+            Ok(())
+        }
     }
 
     /// Drops the metadata history, to save memory in an image that is held for a long time. The digest of the
     /// result matches no replica's.
     #[must_use]
     pub fn without_history(mut self) -> Self {
-        Arc::make_mut(&mut self.state).meta.clear_history();
+        Arc::make_mut(&mut self.state)
+            .coordinator
+            .metadata
+            .rows
+            .clear_history();
         self
-    }
-
-    /// The current resources of a kind in key order, each with the revision of its last change. The iterator
-    /// does not borrow the image.
-    pub fn resources(&self, kind: ResourceKind) -> impl Iterator<Item = (Revision, Resource)> + Send + use<> {
-        let meta = &self.state.meta;
-        let rows: Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send> = match kind {
-            // These rows share their table with all other assignments, of which there may be millions.
-            ResourceKind::ShardLeadership => Box::new(leadership::rows(meta)),
-            _ => Box::new(meta.cursor(kind.prefix())),
-        };
-        rows.filter_map(|(key, row)| Some((row.mod_revision, Resource::read(&key, &row.value)?)))
     }
 
     /// The whole state as records for [`Machine::restore`](crate::Machine::restore). Each record is an
@@ -201,8 +177,8 @@ impl Image {
     pub fn snapshot_records(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         quorate_types::sabotage!(SnapshotForgets => {
             let clients = Default::default();
-            return snapshot::write(&State { clients, ..State::clone(&self.state) });
+            return write(&State { clients, ..State::clone(&self.state) });
         });
-        snapshot::write(&self.state)
+        write(&self.state)
     }
 }

@@ -8,7 +8,7 @@ use quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
 const PART_BYTES: usize = 1024 * 1024;
 
 /// The record itself if it fits, so that earlier releases can read it, and otherwise its parts.
-pub(super) fn split(record: Bytes) -> impl Iterator<Item = Bytes> {
+pub(crate) fn split(record: Bytes) -> impl Iterator<Item = Bytes> {
     let fits = record.len() <= SNAPSHOT_RECORD_BYTES_MAX;
     let mut rest = Some(record);
     std::iter::from_fn(move || {
@@ -26,16 +26,16 @@ pub(super) fn split(record: Bytes) -> impl Iterator<Item = Bytes> {
 
 /// The parts of a record that were read so far.
 #[derive(Default)]
-pub(super) struct Parts(Option<Vec<u8>>);
+pub(crate) struct Parts(Option<Vec<u8>>);
 
 impl Parts {
     /// Returns the whole record after its last part.
-    pub(super) fn add(&mut self, part: &v1::SnapshotPart) -> Option<Bytes> {
+    pub(crate) fn add(&mut self, part: &v1::SnapshotPart) -> Option<Bytes> {
         self.0.get_or_insert_default().extend_from_slice(&part.data);
         self.0.take_if(|_| part.is_last).map(Bytes::from)
     }
 
-    pub(super) fn is_incomplete(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         self.0.is_some()
     }
 }

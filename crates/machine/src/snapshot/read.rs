@@ -4,22 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_coordinator::{CoordinatorState, ObjectCounts};
 use quorate_format::envelope::{self, OpenError};
 use quorate_format::v1;
 use quorate_format::v1::snapshot_record::Record;
+use quorate_kv::KvStore;
+use quorate_state::feature::{self, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
+use quorate_state::{
+    Change, ChangeSet, Counters, History, Inconsistency, Keyspace, KeyspaceTag, Metadata, Packed, Row,
+    RowStorage, SharedRows,
+};
 use quorate_types::{ClientId, Index, LogTime, Revision};
 
 use super::parts::Parts;
-use super::record::{Sum, change_from_format, row_from_format};
-use crate::audit::{self, Damage};
+use super::record::{StreamChecksum, change_from_stored, row_from_stored};
+use crate::audit;
 use crate::clients::Clients;
-use crate::feature::{self, FEATURE_LEVEL_MAX};
-use crate::keyspace::{
-    Change, ChangeSet, History, Keyspace, KeyspaceTag, Packed, Row, RowStorage, SharedRows,
-};
-use crate::state::{Head, State, Tally};
-use crate::user::KvStore;
-use crate::{answer, digest};
+use crate::digest;
+use crate::outcome::decode_outcome;
+use crate::state::State;
 
 /// Why a snapshot cannot be restored.
 #[derive(Debug, thiserror::Error)]
@@ -46,13 +49,13 @@ pub enum RestoreError<E> {
     },
     /// The stream ended before its trailer.
     #[error("the snapshot is truncated: it ends after {records} records without a trailer")]
-    Cut {
+    Truncated {
         /// The number of records that were read.
         records: u64,
     },
     /// The records do not match the trailer's counts or checksum.
     #[error("the snapshot's records do not match its trailer: some are missing, reordered or damaged")]
-    Sum,
+    Checksum,
     /// The records are intact, but the restored state differs from the written one.
     #[error(
         "the restored state has digest {restored:032x}, but the snapshot was written with digest \
@@ -75,7 +78,7 @@ pub enum RestoreError<E> {
     },
     /// The rows are inconsistent.
     #[error("the rows of the snapshot are inconsistent")]
-    Damage(#[source] Damage),
+    Inconsistent(#[source] Inconsistency),
 }
 
 const UNKNOWN_KEYSPACE: &str = "a keyspace that this build does not know";
@@ -149,7 +152,7 @@ impl Records {
 /// The state that has been read so far.
 #[derive(Default)]
 struct Reader {
-    sum: Sum,
+    sum: StreamChecksum,
     header: Option<v1::SnapshotHeader>,
     /// The rank of the last record's kind, which must not decrease.
     kind: u8,
@@ -161,7 +164,7 @@ struct Reader {
     keyspace: u32,
     clients: Clients,
     last_client: Option<ClientId>,
-    last_answer: Option<(ClientId, u64)>,
+    last_result: Option<(ClientId, u64)>,
     trailer: Option<v1::SnapshotTrailer>,
 }
 
@@ -206,7 +209,7 @@ impl Reader {
             Record::Answers(answers) => answers
                 .answers
                 .into_iter()
-                .try_for_each(|answer| self.take_answer(answer)),
+                .try_for_each(|answer| self.take_result(answer)),
             Record::Retired(retired) => {
                 for id in retired.clients {
                     self.clients.retire(client_id(&id)?);
@@ -223,7 +226,7 @@ impl Reader {
 
     fn take_header(&mut self, header: v1::SnapshotHeader) -> Result<(), &'static str> {
         let wanted = [
-            (feature::FEATURE_LEVEL_FIRST, KeyspaceTag::Meta),
+            (FEATURE_LEVEL_FIRST, KeyspaceTag::Meta),
             (feature::KV, KeyspaceTag::Kv),
             (feature::KV_LEASES, KeyspaceTag::Leases),
             (feature::KV_AUTH, KeyspaceTag::Auth),
@@ -288,13 +291,13 @@ impl Reader {
         Ok(())
     }
 
-    fn take_answer(&mut self, stored: v1::StoredAnswer) -> Result<(), &'static str> {
+    fn take_result(&mut self, stored: v1::StoredAnswer) -> Result<(), &'static str> {
         let key = (client_id(&stored.client)?, stored.sequence);
-        if self.last_answer.is_some_and(|last| last >= key) {
+        if self.last_result.is_some_and(|last| last >= key) {
             return Err("a cached result that is out of order");
         }
-        self.last_answer = Some(key);
-        if answer::decode(&stored.answer).is_none() {
+        self.last_result = Some(key);
+        if decode_outcome(&stored.answer).is_none() {
             return Err("a cached result that this build does not know");
         }
         if !self.clients.insert_result(key.0, key.1, stored.answer) {
@@ -309,7 +312,7 @@ impl Reader {
         self.kv.latest.clear();
         let records = self.sum.records;
         let (Some(header), Some(trailer)) = (self.header, self.trailer) else {
-            return Err(RestoreError::Cut { records });
+            return Err(RestoreError::Truncated { records });
         };
         let malformed = |what| RestoreError::Malformed {
             record: records,
@@ -318,7 +321,7 @@ impl Reader {
         let digest = <[u8; 16]>::try_from(&trailer.digest[..]).map_err(|_| malformed("no digest"))?;
         let written = u128::from_be_bytes(digest);
         if self.sum.trailer(written) != trailer {
-            return Err(RestoreError::Sum);
+            return Err(RestoreError::Checksum);
         }
         if header.feature_level > FEATURE_LEVEL_MAX {
             let needs = header.feature_level;
@@ -327,7 +330,7 @@ impl Reader {
         let history =
             |space: &v1::SnapshotKeyspace, sets| History::restored(Revision(space.history_floor), sets);
         let (meta, kv) = match header.keyspaces.as_slice() {
-            [meta] => (meta, Some(KvStore::new())),
+            [meta] => (meta, Some(KvStore::default())),
             [meta, kv, others @ ..] => {
                 let history = history(kv, self.kv.sets);
                 let part = |header_space: Option<&v1::SnapshotKeyspace>,
@@ -336,7 +339,7 @@ impl Reader {
                     None => (empty.revision(), SharedRows::new()),
                     Some(space) => (Revision(space.revision), rows),
                 };
-                let empty = KvStore::new();
+                let empty = KvStore::default();
                 let leases = part(others.first(), empty.leases(), self.leases.rows);
                 let auth = part(others.get(1), empty.auth_rows(), self.auth.rows);
                 let kv = KvStore::from_parts(Revision(kv.revision), self.kv.rows, history, leases, auth);
@@ -345,35 +348,40 @@ impl Reader {
             [] => return Err(malformed("no keyspace")),
         };
         let Some(mut kv) = kv else {
-            return Err(RestoreError::Damage(Damage::Sum {
+            return Err(RestoreError::Inconsistent(Inconsistency::Recomputed {
                 what: "users of etcd's keys",
             }));
         };
         if !kv.leases_are_consistent() {
-            return Err(RestoreError::Damage(Damage::Sum {
+            return Err(RestoreError::Inconsistent(Inconsistency::Recomputed {
                 what: "leases of etcd's keys",
             }));
         }
         if let Some(compacted) = header.compacted_revision {
-            kv.restore_compacted_set(compacted.changes.into_iter().map(change_from_format).collect());
+            kv.restore_compacted_set(compacted.changes.into_iter().map(change_from_stored).collect());
         }
         let (revision, history) = (Revision(meta.revision), history(meta, self.meta.sets));
-        let meta = Keyspace::from_parts(KeyspaceTag::Meta, revision, self.meta.rows, history);
-        let mut head = Head {
-            last_id: header.last_id,
-            last_epoch: header.last_epoch,
-            feature_level: header.feature_level,
-            tally: Tally::default(),
-        };
-        if trust == Trust::Untrusted {
-            head.tally = audit::rows(&meta, &head).map_err(RestoreError::Damage)?;
-        }
-        let mut state = State {
-            meta,
-            kv,
-            head,
-            clients: self.clients,
+        let metadata = Metadata {
+            rows: Keyspace::from_parts(KeyspaceTag::Meta, revision, self.meta.rows, history),
+            counters: Counters {
+                last_id: header.last_id,
+                last_epoch: header.last_epoch,
+                feature_level: header.feature_level,
+            },
             log_time: LogTime(header.log_time_ms),
+        };
+        let object_counts = match trust {
+            Trust::Untrusted => audit::rows(&metadata).map_err(RestoreError::Inconsistent)?,
+            // Counted below, once the digest has shown that the rows decode.
+            Trust::Trusted => ObjectCounts::default(),
+        };
+        let mut state = State {
+            coordinator: CoordinatorState {
+                metadata,
+                object_counts,
+            },
+            kv,
+            clients: self.clients,
             position: header.applied_index.map(Index),
         };
         let restored = digest::state(&state);
@@ -381,7 +389,7 @@ impl Reader {
             return Err(RestoreError::Digest { written, restored });
         }
         if trust == Trust::Trusted {
-            state.head.tally = audit::count(&state.meta);
+            state.coordinator.object_counts = quorate_coordinator::count_objects(&state.metadata().rows);
         }
         Ok(state)
     }
@@ -396,7 +404,7 @@ impl<S: RowStorage> KeyspaceParts<S> {
                 return Err("a key that is out of order");
             }
             self.rows
-                .put(Bytes::copy_from_slice(&stored.key), |_| row_from_format(row));
+                .put(Bytes::copy_from_slice(&stored.key), |_| row_from_stored(row));
         }
         Ok(())
     }
@@ -405,7 +413,7 @@ impl<S: RowStorage> KeyspaceParts<S> {
         for stored in changes {
             let revision = Revision(stored.revision);
             let follows = stored.follows;
-            let mut change = change_from_format(stored);
+            let mut change = change_from_stored(stored);
             if follows {
                 let latest = self.latest.get(&change.key);
                 change.before = Some(Arc::clone(

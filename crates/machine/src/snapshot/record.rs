@@ -4,32 +4,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_format::v1;
+use quorate_state::{Change, Row};
 use quorate_types::Revision;
 use xxhash_rust::xxh3::Xxh3;
-
-use crate::keyspace::{Change, Row};
 
 /// The counts and the checksum of a stream. The trailer holds the writer's values, and the reader's must
 /// match.
 #[derive(Default)]
-pub(super) struct Sum {
-    pub(super) records: u64,
-    pub(super) rows: u64,
-    pub(super) changes: u64,
-    pub(super) clients: u64,
-    pub(super) answers: u64,
+pub(crate) struct StreamChecksum {
+    pub(crate) records: u64,
+    pub(crate) rows: u64,
+    pub(crate) changes: u64,
+    pub(crate) clients: u64,
+    pub(crate) answers: u64,
     hash: Xxh3,
 }
 
-impl Sum {
+impl StreamChecksum {
     /// Adds a record other than the trailer.
-    pub(super) fn add(&mut self, record: &[u8]) {
+    pub(crate) fn add(&mut self, record: &[u8]) {
         self.records += 1;
         self.hash.update(&(record.len() as u64).to_le_bytes());
         self.hash.update(record);
     }
 
-    pub(super) fn trailer(&self, digest: u128) -> v1::SnapshotTrailer {
+    pub(crate) fn trailer(&self, digest: u128) -> v1::SnapshotTrailer {
         v1::SnapshotTrailer {
             records: self.records,
             checksum: Bytes::copy_from_slice(&self.hash.digest128().to_be_bytes()),
@@ -44,7 +43,7 @@ impl Sum {
 
 /// Encodes a change. If the stream holds all changes since `history_start`, a previous row that was written
 /// since then is stored as a reference to the earlier change.
-pub(super) fn change_to_format(
+pub(crate) fn change_to_stored(
     revision: Revision,
     change: &Change,
     history_start: Option<Revision>,
@@ -62,15 +61,15 @@ pub(super) fn change_to_format(
 }
 
 /// Copies the value: a slice would keep its whole record in memory for as long as the row lives.
-pub(super) fn row_from_format(mut row: v1::Row) -> Row {
+pub(crate) fn row_from_stored(mut row: v1::Row) -> Row {
     row.value = Bytes::copy_from_slice(&row.value);
     row.into()
 }
 
-pub(super) fn change_from_format(change: v1::StoredChange) -> Change {
+pub(crate) fn change_from_stored(change: v1::StoredChange) -> Change {
     Change {
         key: Bytes::copy_from_slice(&change.key),
-        before: change.before.map(|row| Arc::new(row_from_format(row))),
-        after: change.after.map(|row| Arc::new(row_from_format(row))),
+        before: change.before.map(|row| Arc::new(row_from_stored(row))),
+        after: change.after.map(|row| Arc::new(row_from_stored(row))),
     }
 }

@@ -10,16 +10,15 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::{envelope, v1};
+use quorate_state::stored::Stored;
+use quorate_state::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, RowStorage, feature};
 use quorate_types::{ClientId, Revision};
 
-use super::record::{Sum, change_to_format};
-use super::{RECORD_BYTES, parts};
+use super::parts;
+use super::record::{StreamChecksum, change_to_stored};
 use crate::clients::Clients;
 use crate::digest;
-use crate::feature;
-use crate::keyspace::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, RowStorage};
 use crate::state::State;
-use crate::stored::Stored;
 
 /// Keeps the header well below the size at which a record is split.
 const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
@@ -30,7 +29,8 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         rows.push_back((space.tag, space.rows.peekable()));
         let sets = Changes {
             sets: space.changes,
-            history_start: (state.head.feature_level >= feature::ROWS_ONCE).then_some(space.floor),
+            history_start: (state.metadata().counters.feature_level >= feature::ROWS_ONCE)
+                .then_some(space.floor),
             current: None,
         };
         changes.push_back((space.tag, sets.peekable()));
@@ -49,7 +49,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         answer: None,
         retired: 0,
         stage: Stage::Header,
-        sum: Sum::default(),
+        sum: StreamChecksum::default(),
         digest: digest::state(state),
     }
     .flat_map(parts::split)
@@ -58,10 +58,10 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
 fn header(state: &State, keyspaces: Vec<v1::SnapshotKeyspace>) -> Record {
     Record::Header(v1::SnapshotHeader {
         applied_index: state.position.map(|index| index.0),
-        log_time_ms: state.log_time.0,
-        feature_level: state.head.feature_level,
-        last_id: state.head.last_id,
-        last_epoch: state.head.last_epoch,
+        log_time_ms: state.metadata().log_time.0,
+        feature_level: state.metadata().counters.feature_level,
+        last_id: state.metadata().counters.last_id,
+        last_epoch: state.metadata().counters.last_epoch,
         keyspaces,
         compacted_revision: compacted_revision(state),
     })
@@ -71,7 +71,7 @@ fn compacted_revision(state: &State) -> Option<v1::CompactedRevision> {
     let set = state.kv.compacted_set()?;
     let (mut changes, mut bytes) = (Vec::new(), 0);
     for change in &set.changes {
-        let change = change_to_format(set.revision, change, None);
+        let change = change_to_stored(set.revision, change, None);
         bytes += change.encoded_len();
         if bytes > COMPACTED_REVISION_BYTES_MAX {
             return None;
@@ -106,11 +106,11 @@ impl KeyspaceParts {
 
 /// The keyspaces that exist at the state's feature level, in tag order.
 fn spaces(state: &State) -> impl Iterator<Item = KeyspaceParts> {
-    let has = |level| state.head.feature_level >= level;
+    let has = |level| state.metadata().counters.feature_level >= level;
     let keys = has(feature::KV).then(|| KeyspaceParts::of(state.kv.rows()));
     let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::of(state.kv.leases()));
     let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::of(state.kv.auth_rows()));
-    let meta = KeyspaceParts::of(&state.meta);
+    let meta = KeyspaceParts::of(&state.metadata().rows);
     std::iter::once(meta).chain(keys).chain(leases).chain(auth)
 }
 
@@ -121,7 +121,7 @@ enum Stage {
     Rows,
     Changes,
     Clients,
-    Answers,
+    Results,
     Retired,
     Trailer,
     Done,
@@ -133,8 +133,8 @@ impl Stage {
             Self::Header => Self::Rows,
             Self::Rows => Self::Changes,
             Self::Changes => Self::Clients,
-            Self::Clients => Self::Answers,
-            Self::Answers => Self::Retired,
+            Self::Clients => Self::Results,
+            Self::Results => Self::Retired,
             Self::Retired => Self::Trailer,
             Self::Trailer | Self::Done => Self::Done,
         }
@@ -148,7 +148,7 @@ impl Stage {
 
 struct Writer {
     stage: Stage,
-    sum: Sum,
+    sum: StreamChecksum,
     /// The digest of the whole state.
     digest: u128,
     /// `None` once it has been written.
@@ -176,7 +176,7 @@ impl Iterator for Writer {
                 Stage::Rows => self.next_rows_record(),
                 Stage::Changes => self.next_changes_record(),
                 Stage::Clients => self.next_clients_record(),
-                Stage::Answers => self.next_results_record(),
+                Stage::Results => self.next_results_record(),
                 Stage::Retired => self.next_retired_record(),
                 Stage::Trailer => Some(self.trailer()),
                 Stage::Done => return None,
@@ -249,7 +249,7 @@ impl Writer {
 
     fn next_results_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
-        while let Some((id, sequence, answer)) = self.next_answer() {
+        while let Some((id, sequence, answer)) = self.next_result() {
             if !batch.try_reserve(32 + answer.len()) {
                 break;
             }
@@ -265,20 +265,20 @@ impl Writer {
         Some(Record::Answers(v1::SnapshotAnswers { answers }))
     }
 
-    fn next_answer(&self) -> Option<(ClientId, u64, Bytes)> {
+    fn next_result(&self) -> Option<(ClientId, u64, Bytes)> {
         let clients = &self.clients;
         if let Some((id, last)) = self.answer {
             let rest = (Bound::Excluded(last), Bound::Unbounded);
             let next = clients
                 .get(id)
-                .and_then(|client| client.answers.range(rest).next());
+                .and_then(|client| client.results.range(rest).next());
             if let Some((sequence, answer)) = next {
                 return Some((id, *sequence, answer.clone()));
             }
         }
         let mut after = self.answer.map(|(id, _)| id);
         while let Some((id, client)) = clients.next_after(after) {
-            if let Some((sequence, answer)) = client.answers.get_min() {
+            if let Some((sequence, answer)) = client.results.get_min() {
                 return Some((id, *sequence, answer.clone()));
             }
             after = Some(id);
@@ -352,9 +352,12 @@ impl Iterator for Changes {
                 && let Some(change) = set.changes.get(*next)
             {
                 *next += 1;
-                return Some(change_to_format(set.revision, change, self.history_start));
+                return Some(change_to_stored(set.revision, change, self.history_start));
             }
             self.current = Some((self.sets.next()?, 0));
         }
     }
 }
+
+/// Bytes of keys and values after which a record is full.
+const RECORD_BYTES: usize = 64 * 1024;

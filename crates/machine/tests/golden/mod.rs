@@ -16,7 +16,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use quorate_machine::{FEATURE_LEVEL_MAX, Machine};
+use quorate_machine::Machine;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::Index;
 
 fn path(name: &str) -> PathBuf {

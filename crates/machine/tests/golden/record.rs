@@ -7,11 +7,15 @@ use std::sync::Once;
 use bytes::Bytes;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
-use quorate_machine::{
-    Command, CreateCollection, DataType, DefaultValue, ExpireRoleCandidate, FEATURE_LEVEL_MAX, Field,
-    KvAlarm, KvAlarmKind, KvAuthChange, KvOp, KvPassword, KvPut, KvRange, KvSecret, KvTxn, Machine,
-    NewMember, RequestId, RoleHeartbeat, Schema, TransferRole,
+use quorate_coordinator::{
+    CreateCollection, DataType, DefaultValue, ExpireRoleCandidate, Field, RoleHeartbeat, Schema, TransferRole,
 };
+use quorate_kv::{
+    KvAlarm, KvAlarmKind, KvAuthChange, KvCommand, KvOp, KvPassword, KvPut, KvRange, KvSecret, KvTxn,
+    NewMember,
+};
+use quorate_machine::{Command, Machine, RequestId};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Index, NodeId};
 
 use super::{hex, path};
@@ -71,7 +75,7 @@ fn steps() -> Vec<Step> {
 fn results_around_the_bound() -> Vec<Step> {
     let (client, key) = (ClientId(9), Bytes::from("bound"));
     let txn = |success| {
-        Command::Kv(KvTxn {
+        Command::from(KvTxn {
             success,
             ..KvTxn::default()
         })
@@ -118,19 +122,21 @@ fn results_around_the_bound() -> Vec<Step> {
 
 /// Writes under each alarm, changes to pending members, a bcrypt hash and a first token secret.
 fn operations() -> Vec<Step> {
-    let alarm = |kind, active| Command::SetKvAlarm {
-        alarm: KvAlarm { kind, member: 1 },
-        active,
+    let alarm = |kind, active| {
+        Command::Kv(KvCommand::SetAlarm {
+            alarm: KvAlarm { kind, member: 1 },
+            active,
+        })
     };
     let add = |peer_address: &str| {
-        Command::AddPendingMember(NewMember {
+        Command::from(NewMember {
             name: "d".into(),
             peer_address: peer_address.into(),
             promote: true,
         })
     };
-    let grant = || Command::GrantKvLease { lease: 77, ttl_s: 5 };
-    let revoke = || Command::RevokeKvLease { lease: 77 };
+    let grant = || Command::Kv(KvCommand::GrantLease { lease: 77, ttl_s: 5 });
+    let revoke = || Command::Kv(KvCommand::RevokeLease { lease: 77 });
     let commands = [
         grant(),
         alarm(KvAlarmKind::NoSpace, true),
@@ -143,17 +149,17 @@ fn operations() -> Vec<Step> {
         add("d:1"),
         add("d:1"),
         add("d:2"),
-        Command::MovePendingMember {
+        Command::Kv(KvCommand::MovePendingMember {
             node: NodeId(6),
             peer_address: "d:3".into(),
-        },
-        Command::RemovePendingMember { node: NodeId(7) },
-        Command::KvAuth(KvAuthChange::AddUser {
+        }),
+        Command::Kv(KvCommand::RemovePendingMember { node: NodeId(7) }),
+        Command::from(KvAuthChange::AddUser {
             name: "imported".into(),
             no_password: false,
             password: Some(KvPassword::bcrypt(format!("$2a$10${}", "a".repeat(53)).as_bytes()).unwrap()),
         }),
-        Command::KvAuth(KvAuthChange::InitSecret {
+        Command::from(KvAuthChange::InitSecret {
             secret: KvSecret(vec![9; 32].into()),
         }),
     ];
@@ -187,11 +193,11 @@ fn role_election() -> Vec<Step> {
             ..RoleHeartbeat::default()
         };
         change(&mut heartbeat);
-        Command::RoleHeartbeat(heartbeat)
+        Command::from(heartbeat)
     };
     let transfer = |to: &str, revoke| {
         let (role, to) = ("db".into(), to.into());
-        Command::TransferRole(TransferRole {
+        Command::from(TransferRole {
             role,
             token: 0,
             to,
@@ -200,7 +206,7 @@ fn role_election() -> Vec<Step> {
     };
     let expire = |name: &str, sequence| {
         let (role, candidate) = ("db".into(), id(name));
-        Command::ExpireRoleCandidate(ExpireRoleCandidate {
+        Command::from(ExpireRoleCandidate {
             role,
             candidate,
             sequence,
@@ -252,7 +258,7 @@ fn every_type() -> Command {
     create.description = "one field of each type".into();
     create.shards = 16;
     create.properties = [("collection.ttl.seconds".into(), "60".into())].into();
-    Command::CreateCollection(create)
+    Command::from(create)
 }
 
 fn field(data_type: DataType) -> Field {

@@ -2,17 +2,20 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_machine::{
+use quorate_coordinator::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, AlterIndex, Binlog, BinlogFile, BinlogKind,
-    BuiltIndex, Chore, ChoreKind, CloseSession, CollectionId, Command, CompactedSegment, CompleteCompaction,
-    ConsistencyLevel, CreateAlias, CreateCollection, CreateDatabase, CreateIndex, CreatePartition,
-    DataCommand, DataType, DropAlias, DropCollection, DropDatabase, DropIndex, DropPartition,
-    FEATURE_LEVEL_MAX, Field, IdleClient, IndexCommand, IndexId, IndexType, KvAlarm, KvAlarmKind, LeaseId,
-    LoadCollection, MovedCheckpoint, NewMember, OpenSession, PartitionId, Properties, QueryCommand,
-    QueryReplicaId, ReleaseCollection, RenameCollection, RequestId, Said, SaveBinlogPaths, SavedSegment,
-    Schema, SegmentId, SegmentState, TransferNode, TransferReplicas, WantedRows, Work, WorkCommand, WorkMove,
-    WorkReport, Worker, WorkerId, WorkerKind,
+    BuiltIndex, CloseSession, CollectionId, CompactedSegment, CompleteCompaction, ConsistencyLevel,
+    CoordinatorCommand, CreateAlias, CreateCollection, CreateDatabase, CreateIndex, CreatePartition,
+    DataCommand, DataType, DropAlias, DropCollection, DropDatabase, DropIndex, DropPartition, Field,
+    IndexCommand, IndexId, IndexType, Job, JobKind, LeaseId, LoadCollection, MovedCheckpoint, OpenSession,
+    PartitionId, Properties, QueryCommand, QueryReplicaId, ReleaseCollection, RenameCollection,
+    SaveBinlogPaths, SavedSegment, Schema, SegmentId, SegmentState, TransferNode, TransferReplicas,
+    WantedRows, Work, WorkCommand, WorkMove, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
 };
+use quorate_kv::{KvAlarm, KvAlarmKind, KvCommand, NewMember};
+use quorate_machine::{Command, IdleClient, RequestId};
+
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{ClientId, Epoch, LogTime, NodeId};
 
 use super::generate_kv::{authenticated_command, kv_auth_command, kv_command, kv_lease_command};
@@ -118,10 +121,10 @@ fn command() -> impl Strategy<Value = Command> {
         3 => kv_lease_command(),
         3 => kv_auth_command(),
         2 => authenticated_command(),
-        5 => work_command().prop_map(Command::Work),
-        5 => query_command().prop_map(Command::Query),
-        8 => data_command().prop_map(Command::Data),
-        3 => index_command().prop_map(Command::Index),
+        5 => work_command().prop_map(Command::from),
+        5 => query_command().prop_map(Command::from),
+        8 => data_command().prop_map(Command::from),
+        3 => index_command().prop_map(Command::from),
     ]
 }
 
@@ -204,7 +207,7 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
         }),
         2 => (collection_id(), some(2))
             .prop_map(|(collection, segments)| DataCommand::DropSegments { collection, segments }),
-        1 => Just(DataCommand::ForgetSegments),
+        1 => Just(DataCommand::PurgeSegments),
     ]
 }
 
@@ -236,16 +239,16 @@ fn work_command() -> impl Strategy<Value = WorkCommand> {
     let planned = planned
         .prop_map(|(work, from, to)| WorkMove { work, from, to })
         .boxed();
-    let said = prop_oneof![
-        3 => (0u32..2).prop_map(|generation| Said::Held { generation }),
-        1 => Just(Said::Released),
-        1 => Just(Said::Failed { why: "no room".into() }),
-        1 => Just(Said::Built(BuiltIndex { files: vec!["f".into()], bytes: 1 })),
+    let status = prop_oneof![
+        3 => (0u32..2).prop_map(|generation| WorkStatus::Held { generation }),
+        1 => Just(WorkStatus::Released),
+        1 => Just(WorkStatus::Failed { why: "no room".into() }),
+        1 => Just(WorkStatus::Built(BuiltIndex { files: vec!["f".into()], bytes: 1 })),
     ];
-    let report = (work(), said).prop_map(|(work, said)| WorkReport { work, said });
-    let chore = prop::sample::select(ChoreKind::ALL);
+    let report = (work(), status).prop_map(|(work, status)| WorkReport { work, status });
+    let job = prop::sample::select(JobKind::ALL);
     let about = prop_oneof![Just((0, 0)), (2u64..12, Just(0)), (2u64..12, 3u64..24)];
-    let chore = (chore, about).prop_map(|(kind, (collection, part))| Chore {
+    let job = (job, about).prop_map(|(kind, (collection, part))| Job {
         kind,
         collection: CollectionId(collection),
         part,
@@ -258,7 +261,7 @@ fn work_command() -> impl Strategy<Value = WorkCommand> {
         }),
         1 => worker_id().prop_map(|worker| WorkCommand::Reclaim { worker }),
         1 => (worker_id(), any::<bool>()).prop_map(|(worker, draining)| WorkCommand::Drain { worker, draining }),
-        2 => chore.prop_map(WorkCommand::Step),
+        2 => job.prop_map(WorkCommand::Step),
     ]
 }
 
@@ -334,10 +337,10 @@ fn index_command() -> impl Strategy<Value = IndexCommand> {
 fn database_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (database(), properties())
-            .prop_map(|(name, properties)| Command::CreateDatabase(CreateDatabase { name, properties })),
-        database().prop_map(|name| Command::DropDatabase(DropDatabase { name })),
+            .prop_map(|(name, properties)| Command::from(CreateDatabase { name, properties })),
+        database().prop_map(|name| Command::from(DropDatabase { name })),
         (database(), properties(), prop::collection::vec("[kl]", 0..2))
-            .prop_map(|(name, set, remove)| Command::AlterDatabase(AlterDatabase { name, set, remove })),
+            .prop_map(|(name, set, remove)| Command::from(AlterDatabase { name, set, remove })),
     ]
 }
 
@@ -346,7 +349,7 @@ fn collection_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         4 => create.prop_map(|(database, name, schema, shards, partitions, properties)| {
             let partitions = if schema.has_partition_key() { partitions } else { 0 };
-            Command::CreateCollection(CreateCollection {
+            Command::from(CreateCollection {
                 database,
                 name,
                 description: String::new(),
@@ -358,9 +361,9 @@ fn collection_command() -> impl Strategy<Value = Command> {
             })
         }),
         2 => (database(), name())
-            .prop_map(|(database, name)| Command::DropCollection(DropCollection { database, name })),
+            .prop_map(|(database, name)| Command::from(DropCollection { database, name })),
         1 => (database(), name(), properties(), prop::option::of("[de]"))
-            .prop_map(|(database, name, set, description)| Command::AlterCollection(AlterCollection {
+            .prop_map(|(database, name, set, description)| Command::from(AlterCollection {
                 database,
                 name,
                 set,
@@ -368,7 +371,7 @@ fn collection_command() -> impl Strategy<Value = Command> {
                 description,
             })),
         2 => (database(), name(), name(), database()).prop_map(|(database, name, new_name, new_database)| {
-            Command::RenameCollection(RenameCollection { database, name, new_name, new_database })
+            Command::from(RenameCollection { database, name, new_name, new_database })
         }),
     ]
 }
@@ -377,29 +380,29 @@ fn part_command() -> impl Strategy<Value = Command> {
     let partition = || prop::sample::select(vec!["p", "q", "_default", "_default_0"]).prop_map_into();
     prop_oneof![
         (database(), name(), partition()).prop_map(|(database, collection, name)| {
-            Command::CreatePartition(CreatePartition {
+            Command::from(CreatePartition {
                 database,
                 collection,
                 name,
             })
         }),
         (database(), name(), partition()).prop_map(|(database, collection, name)| {
-            Command::DropPartition(DropPartition {
+            Command::from(DropPartition {
                 database,
                 collection,
                 name,
             })
         }),
         (database(), name(), name()).prop_map(|(database, collection, alias)| {
-            Command::CreateAlias(CreateAlias {
+            Command::from(CreateAlias {
                 database,
                 collection,
                 alias,
             })
         }),
-        (database(), name()).prop_map(|(database, alias)| Command::DropAlias(DropAlias { database, alias })),
+        (database(), name()).prop_map(|(database, alias)| Command::from(DropAlias { database, alias })),
         (database(), name(), name()).prop_map(|(database, collection, alias)| {
-            Command::AlterAlias(AlterAlias {
+            Command::from(AlterAlias {
                 database,
                 collection,
                 alias,
@@ -424,15 +427,15 @@ fn session_command() -> impl Strategy<Value = Command> {
                 resource_group: "g".into(),
                 capacity: [("slots".to_owned(), ttl_ms)].into(),
             };
-            Command::OpenSession(OpenSession { worker, ttl_ms })
+            Command::from(OpenSession { worker, ttl_ms })
         }),
         3 => (1u64..12, 0u64..4).prop_map(|(session, epoch)| {
-            Command::CloseSession(CloseSession { session: LeaseId(session), epoch: Epoch(epoch) })
+            Command::from(CloseSession { session: LeaseId(session), epoch: Epoch(epoch) })
         }),
-        1 => prop::collection::vec((1u64..30).prop_map(LeaseId), 0..12).prop_map(|ids| Command::ExpireLeases { ids }),
-        1 => (0u64..3).prop_map(|count| Command::AllocId(AllocId { count })),
+        1 => prop::collection::vec((1u64..30).prop_map(LeaseId), 0..12).prop_map(|ids| Command::Coordinator(CoordinatorCommand::ExpireLeases { ids })),
+        1 => (0u64..3).prop_map(|count| Command::from(AllocId { count })),
         1 => (0..=FEATURE_LEVEL_MAX).prop_map(|level| Command::RaiseFeatureLevel { level }),
-        1 => (0u64..1_000).prop_map(|until_ms| Command::ReserveTimestamps { until_ms }),
+        1 => (0u64..1_000).prop_map(|until_ms| Command::Coordinator(CoordinatorCommand::ReserveTimestamps { until_ms })),
         2 => operator_command(),
     ]
 }
@@ -440,22 +443,24 @@ fn session_command() -> impl Strategy<Value = Command> {
 fn operator_command() -> impl Strategy<Value = Command> {
     let kind = prop::sample::select(KvAlarmKind::ALL);
     prop_oneof![
-        (kind, 0u64..2, prop::bool::weighted(0.2)).prop_map(|(kind, member, active)| Command::SetKvAlarm {
-            alarm: KvAlarm { kind, member },
-            active,
-        }),
+        (kind, 0u64..2, prop::bool::weighted(0.2)).prop_map(|(kind, member, active)| Command::Kv(
+            KvCommand::SetAlarm {
+                alarm: KvAlarm { kind, member },
+                active,
+            }
+        )),
         ("d?", "[de]:1", any::<bool>()).prop_map(|(name, peer_address, promote)| {
-            Command::AddPendingMember(NewMember {
+            Command::from(NewMember {
                 name,
                 peer_address,
                 promote,
             })
         }),
-        (6u64..12, "[de]:1").prop_map(|(node, peer_address)| Command::MovePendingMember {
+        (6u64..12, "[de]:1").prop_map(|(node, peer_address)| Command::Kv(KvCommand::MovePendingMember {
             node: NodeId(node),
             peer_address,
-        }),
-        (6u64..12).prop_map(|node| Command::RemovePendingMember { node: NodeId(node) }),
+        })),
+        (6u64..12).prop_map(|node| Command::Kv(KvCommand::RemovePendingMember { node: NodeId(node) })),
     ]
 }
 

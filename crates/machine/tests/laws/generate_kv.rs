@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_machine::{
-    Command, KvAccess, KvAuthChange, KvCaller, KvCompare, KvDelete, KvGrant, KvOp, KvOperand, KvPassword,
+use quorate_kv::{
+    KvAccess, KvAuthChange, KvCaller, KvCommand, KvCompare, KvDelete, KvGrant, KvOp, KvOperand, KvPassword,
     KvPasswordKind, KvPermission, KvPut, KvRange, KvRelation, KvSecret, KvTxn,
 };
+use quorate_machine::Command;
 use quorate_types::Revision;
 
 fn user() -> impl Strategy<Value = String> {
@@ -57,7 +58,7 @@ fn kv_auth_change() -> impl Strategy<Value = KvAuthChange> {
 }
 
 pub(super) fn kv_auth_command() -> impl Strategy<Value = Command> {
-    kv_auth_change().prop_map(Command::KvAuth)
+    kv_auth_change().prop_map(Command::from)
 }
 
 pub(super) fn authenticated_command() -> impl Strategy<Value = Command> {
@@ -67,7 +68,7 @@ pub(super) fn authenticated_command() -> impl Strategy<Value = Command> {
         3 => kv_auth_command(),
     ];
     (user(), 1u64..20, command)
-        .prop_map(|(user, revision, command)| Command::By(KvCaller { user, revision }, Box::new(command)))
+        .prop_map(|(user, revision, command)| Command::AsUser(KvCaller { user, revision }, Box::new(command)))
 }
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -135,9 +136,9 @@ pub(super) fn kv_lease_command() -> impl Strategy<Value = Command> {
         granted: Revision(granted),
     });
     prop_oneof![
-        3 => (lease(), 0u64..3).prop_map(|(lease, ttl_s)| Command::GrantKvLease { lease, ttl_s }),
-        1 => lease().prop_map(|lease| Command::RevokeKvLease { lease }),
-        1 => prop::collection::vec(grant, 0..12).prop_map(|grants| Command::ExpireKvLeases { grants }),
+        3 => (lease(), 0u64..3).prop_map(|(lease, ttl_s)| Command::Kv(KvCommand::GrantLease { lease, ttl_s })),
+        1 => lease().prop_map(|lease| Command::Kv(KvCommand::RevokeLease { lease })),
+        1 => prop::collection::vec(grant, 0..12).prop_map(|grants| Command::Kv(KvCommand::ExpireLeases { grants })),
     ]
 }
 
@@ -156,8 +157,8 @@ pub(super) fn kv_command() -> impl Strategy<Value = Command> {
         outer
     });
     prop_oneof![
-        6 => flat().prop_map(Command::Kv),
-        1 => nested.prop_map(Command::Kv),
-        1 => (0u64..9).prop_map(|revision| Command::CompactKv { revision }),
+        6 => flat().prop_map(Command::from),
+        1 => nested.prop_map(Command::from),
+        1 => (0u64..9).prop_map(|revision| Command::Kv(KvCommand::Compact { revision })),
     ]
 }

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_machine::{
-    Command, FEATURE_LEVEL_MAX, KvDelete, KvOp, KvPut, KvRange, KvTxn, Machine, Outcome, Reply, RequestId,
-    encode_outcome,
-};
+use quorate_kv::{KvCommand, KvDelete, KvOp, KvPut, KvRange, KvReply, KvTxn};
+use quorate_machine::{Command, Machine, Outcome, Reply, RequestId, encode_outcome};
+
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
 use quorate_types::{ClientId, Index};
 
@@ -72,7 +72,7 @@ impl Session {
 }
 
 fn txn(success: Vec<KvOp>) -> Command {
-    Command::Kv(KvTxn {
+    Command::from(KvTxn {
         success,
         ..KvTxn::default()
     })
@@ -143,7 +143,7 @@ fn a_retry_is_applied_once_and_gets_its_rows_until_they_are_compacted() {
     assert!(session.machine.image().complete(&delete, cached.clone()) == Some(whole));
 
     session
-        .send(&Command::CompactKv { revision: deleted_at })
+        .send(&Command::Kv(KvCommand::Compact { revision: deleted_at }))
         .unwrap();
     session.machine = restore(records(&session.machine.image())).unwrap();
     assert!(session.machine.image().complete(&delete, cached).is_none());
@@ -166,7 +166,7 @@ fn enlarge(txn: &mut KvTxn, value: &Bytes) {
 fn large_commands(value_bytes: usize, count: usize) -> impl Strategy<Value = Vec<Command>> {
     let value = Bytes::from(vec![b'x'; value_bytes]);
     let command = prop_oneof![6 => kv_command(), 1 => kv_lease_command()].prop_map(move |mut command| {
-        if let Command::Kv(txn) = &mut command {
+        if let Command::Kv(KvCommand::Txn(txn)) = &mut command {
             enlarge(txn, &value);
         }
         command
@@ -186,8 +186,8 @@ proptest! {
             let (whole, cached) = (reference.apply(command, None), session.send(command));
             prop_assert!(encode_outcome(&cached).len() <= CACHED_BYTES_MAX);
             prop_assert!(session.machine.image().complete(command, cached.clone()) == Some(whole.clone()));
-            if let Command::Kv(txn) = command && txn.is_read_only() {
-                prop_assert!(before.kv_read_txn(txn).map(Reply::Kv) == whole);
+            if let Command::Kv(KvCommand::Txn(txn)) = command && txn.is_read_only() {
+                prop_assert!(before.kv_read_txn(txn).map(|reply| Reply::Kv(KvReply::Txn(reply))) == whole);
             }
             results.push((command, cached, whole));
         }

@@ -13,17 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use generate::{entries, log};
-use generate_kv::{kv_command, kv_lease_command};
-use naive_catalog::catalog_command;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use quorate_machine::{Applied, Image, KvRange, Machine};
+use quorate_kv::KvRange;
+use quorate_machine::{ApplyResult, Command, Image, Machine};
 use quorate_types::Index;
+
+use generate::{entries, log};
+use generate_kv::{kv_command, kv_lease_command};
+use naive_catalog::catalog_command;
 use rows::{kv_rows, rows};
 
-fn apply(machine: &mut Machine, index: usize, entry: &Bytes) -> Applied {
+fn apply(machine: &mut Machine, index: usize, entry: &Bytes) -> ApplyResult {
     machine.apply(Index(index as u64), entry).unwrap()
 }
 
@@ -54,7 +56,11 @@ fn random_logs_have_every_command_accepted_and_most_rejected() {
         let mut machine = Machine::genesis();
         for (index, (step, entry)) in log.iter().zip(entries(&log)).enumerate() {
             let applied = apply(&mut machine, index, &entry);
-            let command = format!("{:?}", step.command);
+            let command = match &step.command {
+                Command::Kv(command) => format!("Kv{command:?}"),
+                Command::Coordinator(command) => format!("{command:?}"),
+                command => format!("{command:?}"),
+            };
             let name = command.split(['(', ' ']).next().unwrap().to_owned();
             seen.insert((name, applied.outcome.is_ok()));
         }
@@ -294,9 +300,9 @@ proptest! {
         }
         let byte = byte.index(whole[at].len());
         let flip = |records: &mut Vec<Bytes>| {
-            let mut damaged = records[at].to_vec();
-            damaged[byte] ^= 1 << bit;
-            records[at] = Bytes::from(damaged);
+            let mut inconsistent = records[at].to_vec();
+            inconsistent[byte] ^= 1 << bit;
+            records[at] = Bytes::from(inconsistent);
         };
         prop_assert!(restored(&flip).is_err());
     }
@@ -311,12 +317,12 @@ proptest! {
         let entries = entries(&log);
         let mut machine = replay(&entries);
         let mut index = entries.len() as u64;
-        let mut damaged = at.get(&entries).to_vec();
-        let byte = at.index(damaged.len());
-        damaged[byte] ^= 1 << bit;
+        let mut inconsistent = at.get(&entries).to_vec();
+        let byte = at.index(inconsistent.len());
+        inconsistent[byte] ^= 1 << bit;
         let mut enveloped = vec![1];
         enveloped.extend_from_slice(&noise);
-        for entry in [noise, enveloped, damaged] {
+        for entry in [noise, enveloped, inconsistent] {
             if machine.apply(Index(index), &entry).is_ok() {
                 index += 1;
             }

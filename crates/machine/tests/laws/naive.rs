@@ -1,7 +1,9 @@
 //! Runs the same commands on the machine and on a simple model, and describes the first difference.
 
 use bytes::Bytes;
-use quorate_machine::{Command, FEATURE_LEVEL_MAX, KvRange, Machine};
+use quorate_kv::KvRange;
+use quorate_machine::{Command, Machine};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::Index;
 
 use super::naive_catalog::NaiveCatalog;

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use quorate_machine::{
-    AlterAlias, Command, CreateAlias, CreateCollection, CreateDatabase, CreatePartition, DataType, DropAlias,
-    DropCollection, DropDatabase, DropPartition, Field, Image, PageRequest, Properties, RenameCollection,
-    Schema,
+use quorate_coordinator::{
+    AlterAlias, CoordinatorCommand, CreateAlias, CreateCollection, CreateDatabase, CreatePartition, DataType,
+    DropAlias, DropCollection, DropDatabase, DropPartition, Field, Properties, RenameCollection, Schema,
 };
+use quorate_machine::{Command, Image};
+use quorate_state::PageRequest;
 
 /// The databases by name.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,9 +33,10 @@ struct Collection {
 
 impl Database {
     fn own(&self, name: &str) -> Option<&Collection> {
-        match self.aliases.contains_key(name) {
-            true => None,
-            false => self.collections.get(name),
+        if self.aliases.contains_key(name) {
+            None
+        } else {
+            self.collections.get(name)
         }
     }
 
@@ -82,11 +84,11 @@ impl NaiveCatalog {
 
     fn accept(&mut self, command: &Command) -> Option<()> {
         match command {
-            Command::CreateDatabase(CreateDatabase { name, .. }) => {
+            Command::Coordinator(CoordinatorCommand::CreateDatabase(CreateDatabase { name, .. })) => {
                 let is_new = is_name(name) && !self.0.contains_key(name);
                 is_new.then(|| self.0.insert(name.clone(), Database::default()))?;
             }
-            Command::DropDatabase(DropDatabase { name }) => {
+            Command::Coordinator(CoordinatorCommand::DropDatabase(DropDatabase { name })) => {
                 let name = or_default(name);
                 let is_empty = self
                     .0
@@ -94,35 +96,37 @@ impl NaiveCatalog {
                     .is_none_or(|database| database.collections.is_empty());
                 (name != "default" && is_empty).then(|| self.0.remove(name))?;
             }
-            Command::CreateCollection(command) => self.create_collection(command)?,
-            Command::DropCollection(DropCollection { database, name }) => {
+            Command::Coordinator(CoordinatorCommand::CreateCollection(command)) => {
+                self.create_collection(command)?
+            }
+            Command::Coordinator(CoordinatorCommand::DropCollection(DropCollection { database, name })) => {
                 if let Some(database) = self.database(database) {
                     let is_free = !database.aliases.contains_key(name) && !database.has_aliases(name);
                     is_free.then(|| database.collections.remove(name))?;
                 }
             }
-            Command::RenameCollection(command) => self.rename(command)?,
-            Command::CreatePartition(CreatePartition {
+            Command::Coordinator(CoordinatorCommand::RenameCollection(command)) => self.rename(command)?,
+            Command::Coordinator(CoordinatorCommand::CreatePartition(CreatePartition {
                 database,
                 collection,
                 name,
-            }) => {
+            })) => {
                 let collection = self.database(database)?.any(collection)?;
                 (!collection.is_keyed).then(|| collection.partitions.insert(name.clone()))?;
             }
-            Command::DropPartition(DropPartition {
+            Command::Coordinator(CoordinatorCommand::DropPartition(DropPartition {
                 database,
                 collection,
                 name,
-            }) => {
+            })) => {
                 let collection = self.database(database)?.any(collection)?;
                 (!collection.is_keyed && name != "_default").then(|| collection.partitions.remove(name))?;
             }
-            Command::CreateAlias(CreateAlias {
+            Command::Coordinator(CoordinatorCommand::CreateAlias(CreateAlias {
                 database,
                 collection,
                 alias,
-            }) => {
+            })) => {
                 let database = self.alias(database, collection, alias)?;
                 let target = database
                     .aliases
@@ -130,15 +134,15 @@ impl NaiveCatalog {
                     .or_insert_with(|| collection.clone());
                 (target == collection).then_some(())?;
             }
-            Command::AlterAlias(AlterAlias {
+            Command::Coordinator(CoordinatorCommand::AlterAlias(AlterAlias {
                 database,
                 collection,
                 alias,
-            }) => {
+            })) => {
                 let database = self.alias(database, collection, alias)?;
                 database.aliases.get_mut(alias)?.clone_from(collection);
             }
-            Command::DropAlias(DropAlias { database, alias }) => {
+            Command::Coordinator(CoordinatorCommand::DropAlias(DropAlias { database, alias })) => {
                 self.database(database)?.aliases.remove(alias);
             }
             other => unreachable!("{other:?} is not drawn"),
@@ -255,11 +259,11 @@ pub(crate) fn catalog_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         1 => database().prop_map(|name| {
             let properties = Properties::new();
-            Command::CreateDatabase(CreateDatabase { name, properties })
+            Command::from(CreateDatabase { name, properties })
         }),
-        1 => database().prop_map(|name| Command::DropDatabase(DropDatabase { name })),
+        1 => database().prop_map(|name| Command::from(DropDatabase { name })),
         5 => create.prop_map(|(database, name, is_keyed, shards, partitions)| {
-            Command::CreateCollection(CreateCollection {
+            Command::from(CreateCollection {
                 database,
                 shards,
                 partitions: if is_keyed { partitions } else { 0 },
@@ -267,24 +271,24 @@ pub(crate) fn catalog_command() -> impl Strategy<Value = Command> {
             })
         }),
         2 => (database(), name())
-            .prop_map(|(database, name)| Command::DropCollection(DropCollection { database, name })),
+            .prop_map(|(database, name)| Command::from(DropCollection { database, name })),
         2 => (database(), name(), name(), database()).prop_map(|(database, name, new_name, new_database)| {
-            Command::RenameCollection(RenameCollection { database, name, new_name, new_database })
+            Command::from(RenameCollection { database, name, new_name, new_database })
         }),
         2 => (database(), name(), partition()).prop_map(|(database, collection, name)| {
-            Command::CreatePartition(CreatePartition { database, collection, name })
+            Command::from(CreatePartition { database, collection, name })
         }),
         2 => (database(), name(), partition()).prop_map(|(database, collection, name)| {
-            Command::DropPartition(DropPartition { database, collection, name })
+            Command::from(DropPartition { database, collection, name })
         }),
         3 => (database(), name(), name()).prop_map(|(database, collection, alias)| {
-            Command::CreateAlias(CreateAlias { database, collection, alias })
+            Command::from(CreateAlias { database, collection, alias })
         }),
         1 => (database(), name(), name()).prop_map(|(database, collection, alias)| {
-            Command::AlterAlias(AlterAlias { database, collection, alias })
+            Command::from(AlterAlias { database, collection, alias })
         }),
         2 => (database(), name())
-            .prop_map(|(database, alias)| Command::DropAlias(DropAlias { database, alias })),
+            .prop_map(|(database, alias)| Command::from(DropAlias { database, alias })),
     ]
 }
 

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_machine::{
-    Command, KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRange, KvRanged, KvRelation, KvReply,
-    KvResult, KvResultKind, KvTxn, KvTxnResult, Outcome, Refusal, Reply, Row,
+use quorate_kv::{
+    KeyRow, KvCommand, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRange, KvRangeResult, KvRejection,
+    KvRelation, KvReply, KvResult, KvResultKind, KvTxn, KvTxnReply, KvTxnResult,
 };
+use quorate_machine::{Command, Outcome, Rejection, Reply};
+use quorate_state::Row;
 use quorate_types::Revision;
 
 type Keys = BTreeMap<Bytes, Row>;
@@ -43,10 +45,12 @@ impl NaiveKv {
     /// The outcome that etcd would return; `None` for a command that is not modelled.
     pub(crate) fn run(&mut self, command: &Command) -> Option<Outcome> {
         Some(match command {
-            Command::Kv(txn) => self.txn(txn),
-            Command::CompactKv { revision } => self.compact(*revision),
-            Command::GrantKvLease { lease, ttl_s } if *ttl_s > 0 && *lease != 0 => self.grant(*lease),
-            Command::RevokeKvLease { lease } => self.revoke(*lease),
+            Command::Kv(KvCommand::Txn(txn)) => self.txn(txn),
+            Command::Kv(KvCommand::Compact { revision }) => self.compact(*revision),
+            Command::Kv(KvCommand::GrantLease { lease, ttl_s }) if *ttl_s > 0 && *lease != 0 => {
+                self.grant(*lease)
+            }
+            Command::Kv(KvCommand::RevokeLease { lease }) => self.revoke(*lease),
             _ => return None,
         })
     }
@@ -54,27 +58,27 @@ impl NaiveKv {
     fn compact(&mut self, revision: u64) -> Outcome {
         if revision <= self.compacted {
             let floor = self.compacted;
-            return Err(Refusal::KvCompacted { floor });
+            return Err(Rejection::Kv(KvRejection::Compacted { floor }));
         }
         if revision > self.revision() {
-            return Err(Refusal::KvFutureRevision { revision });
+            return Err(Rejection::Kv(KvRejection::FutureRevision { revision }));
         }
         self.compacted = revision;
-        Ok(Reply::KvCompacted { revision })
+        Ok(Reply::Kv(KvReply::Compacted { revision }))
     }
 
     fn grant(&mut self, lease: i64) -> Outcome {
         match self.leases.insert(lease) {
-            true => Ok(Reply::KvLeaseGranted {
+            true => Ok(Reply::Kv(KvReply::LeaseGranted {
                 revision: Revision(self.revision()),
-            }),
-            false => Err(Refusal::KvLeaseExists { lease }),
+            })),
+            false => Err(Rejection::Kv(KvRejection::LeaseExists { lease })),
         }
     }
 
     fn revoke(&mut self, lease: i64) -> Outcome {
         if !self.leases.remove(&lease) {
-            return Err(Refusal::KvLeaseNotFound { lease });
+            return Err(Rejection::Kv(KvRejection::LeaseNotFound { lease }));
         }
         let before = &self.after[self.after.len() - 1];
         let mut keys = before.clone();
@@ -82,9 +86,9 @@ impl NaiveKv {
         if keys.len() < before.len() {
             self.after.push(keys);
         }
-        Ok(Reply::KvLeaseRevoked {
+        Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(self.revision()),
-        })
+        }))
     }
 
     fn txn(&mut self, txn: &KvTxn) -> Outcome {
@@ -98,34 +102,34 @@ impl NaiveKv {
         if open.has_written {
             self.after.push(open.keys);
         }
-        Ok(Reply::Kv(KvReply {
+        Ok(Reply::Kv(KvReply::Txn(KvTxnReply {
             rows_omitted: false,
             revision: Revision(self.revision()),
             result,
-        }))
+        })))
     }
 
     /// Validates the operations of the chosen branches against the state before the transaction.
-    fn check(&self, before: &Keys, txn: &KvTxn) -> Result<(), Refusal> {
+    fn check(&self, before: &Keys, txn: &KvTxn) -> Result<(), Rejection> {
         for op in chosen_branch(before, txn).1 {
             match op {
                 KvOp::Txn(nested) => self.check(before, nested)?,
                 KvOp::Range(KvRange { revision, .. }) => {
                     if *revision > self.revision() {
                         let revision = *revision;
-                        return Err(Refusal::KvFutureRevision { revision });
+                        return Err(Rejection::Kv(KvRejection::FutureRevision { revision }));
                     }
                     if *revision != 0 && *revision < self.compacted {
                         let floor = self.compacted;
-                        return Err(Refusal::KvCompacted { floor });
+                        return Err(Rejection::Kv(KvRejection::Compacted { floor }));
                     }
                 }
                 KvOp::Put(put) => {
                     if put.lease != 0 && !self.leases.contains(&put.lease) {
-                        return Err(Refusal::KvLeaseNotFound { lease: put.lease });
+                        return Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: put.lease }));
                     }
                     if (put.ignore_value || put.ignore_lease) && !before.contains_key(&put.key) {
-                        return Err(Refusal::KvKeyNotFound);
+                        return Err(Rejection::Kv(KvRejection::KeyNotFound));
                     }
                 }
                 KvOp::Delete(_) => {}
@@ -149,7 +153,7 @@ impl NaiveKv {
                         revision => &self.after[revision as usize - 1],
                     };
                     let rows = rows(&within(keys, &range.key, &range.range_end));
-                    KvResultKind::Range(KvRanged {
+                    KvResultKind::Range(KvRangeResult {
                         count: rows.len() as u64,
                         more: false,
                         rows,
@@ -235,9 +239,10 @@ fn within(keys: &Keys, key: &Bytes, end: &Bytes) -> Keys {
 }
 
 fn chosen_branch<'t>(before: &Keys, txn: &'t KvTxn) -> (bool, &'t [KvOp]) {
-    match txn.compares.iter().all(|compare| holds(before, compare)) {
-        true => (true, &txn.success),
-        false => (false, &txn.failure),
+    if txn.compares.iter().all(|compare| holds(before, compare)) {
+        (true, &txn.success)
+    } else {
+        (false, &txn.failure)
     }
 }
 

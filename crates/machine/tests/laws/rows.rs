@@ -6,7 +6,8 @@ use bytes::Bytes;
 use quorate_format::envelope;
 use quorate_format::v1::SnapshotRecord;
 use quorate_format::v1::snapshot_record::Record;
-use quorate_machine::{Image, Row};
+use quorate_machine::Image;
+use quorate_state::Row;
 
 /// Typed rows.
 pub(crate) fn rows(image: &Image) -> BTreeMap<Bytes, Row> {

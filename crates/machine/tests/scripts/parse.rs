@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::{DataType, DefaultValue, Field, Properties, RequestId, Schema};
+use quorate_coordinator::{DataType, DefaultValue, Field, Properties, Schema};
+use quorate_machine::RequestId;
 use quorate_types::ClientId;
 
 /// A command of a script with its arguments.

@@ -1,11 +1,13 @@
 //! Executes the calls of a script.
 
-use quorate_machine::{
-    AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, Command, CreateAlias,
-    CreateCollection, CreateDatabase, CreatePartition, DropAlias, DropCollection, DropDatabase,
-    DropPartition, LeaseId, Machine, OpenSession, Page, PageRequest, Refusal, RenameCollection, ResourceKind,
+use quorate_coordinator::{
+    AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, CoordinatorCommand,
+    CoordinatorRejection, CreateAlias, CreateCollection, CreateDatabase, CreatePartition, DropAlias,
+    DropCollection, DropDatabase, DropPartition, LeaseId, OpenSession, RenameCollection, ResourceKind,
     Worker, WorkerKind,
 };
+use quorate_machine::{Command, Machine};
+use quorate_state::{Page, PageRequest};
 use quorate_types::{Epoch, Index, Revision};
 
 use super::parse::{Call, client_id};
@@ -54,17 +56,17 @@ impl Runner {
     fn command(&self, call: &Call) -> Option<Command> {
         let database = || call.text("db");
         Some(match call.word.as_str() {
-            "create-database" => Command::CreateDatabase(CreateDatabase {
+            "create-database" => Command::from(CreateDatabase {
                 name: call.arg(0),
                 properties: call.properties("properties"),
             }),
-            "drop-database" => Command::DropDatabase(DropDatabase { name: call.arg(0) }),
-            "alter-database" => Command::AlterDatabase(AlterDatabase {
+            "drop-database" => Command::from(DropDatabase { name: call.arg(0) }),
+            "alter-database" => Command::from(AlterDatabase {
                 name: call.arg(0),
                 set: call.properties("set"),
                 remove: call.names("remove"),
             }),
-            "create-collection" => Command::CreateCollection(CreateCollection {
+            "create-collection" => Command::from(CreateCollection {
                 database: database(),
                 description: call.text("description"),
                 shards: call.count("shards"),
@@ -72,65 +74,65 @@ impl Runner {
                 properties: call.properties("properties"),
                 ..CreateCollection::new(call.arg(0), call.schema())
             }),
-            "drop-collection" => Command::DropCollection(DropCollection {
+            "drop-collection" => Command::from(DropCollection {
                 database: database(),
                 name: call.arg(0),
             }),
-            "alter-collection" => Command::AlterCollection(AlterCollection {
+            "alter-collection" => Command::from(AlterCollection {
                 database: database(),
                 name: call.arg(0),
                 set: call.properties("set"),
                 remove: call.names("remove"),
                 description: call.named.get("description").cloned(),
             }),
-            "rename-collection" => Command::RenameCollection(RenameCollection {
+            "rename-collection" => Command::from(RenameCollection {
                 database: database(),
                 name: call.arg(0),
                 new_name: call.arg(1),
                 new_database: call.text("to"),
             }),
-            "create-partition" => Command::CreatePartition(CreatePartition {
+            "create-partition" => Command::from(CreatePartition {
                 database: database(),
                 collection: call.arg(0),
                 name: call.arg(1),
             }),
-            "drop-partition" => Command::DropPartition(DropPartition {
+            "drop-partition" => Command::from(DropPartition {
                 database: database(),
                 collection: call.arg(0),
                 name: call.arg(1),
             }),
-            "create-alias" => Command::CreateAlias(CreateAlias {
+            "create-alias" => Command::from(CreateAlias {
                 database: database(),
                 alias: call.arg(0),
                 collection: call.arg(1),
             }),
-            "alter-alias" => Command::AlterAlias(AlterAlias {
+            "alter-alias" => Command::from(AlterAlias {
                 database: database(),
                 alias: call.arg(0),
                 collection: call.arg(1),
             }),
-            "drop-alias" => Command::DropAlias(DropAlias {
+            "drop-alias" => Command::from(DropAlias {
                 database: database(),
                 alias: call.arg(0),
             }),
-            "allocate-ids" => Command::AllocId(AllocId {
+            "allocate-ids" => Command::from(AllocId {
                 count: call.number(0),
             }),
-            "open-session" => Command::OpenSession(OpenSession {
+            "open-session" => Command::from(OpenSession {
                 worker: worker(call),
                 ttl_ms: 10_000,
             }),
-            "close-session" => Command::CloseSession(CloseSession {
+            "close-session" => Command::from(CloseSession {
                 session: LeaseId(call.number(0)),
                 epoch: Epoch(call.number(1)),
             }),
-            "expire-leases" => Command::ExpireLeases {
+            "expire-leases" => Command::Coordinator(CoordinatorCommand::ExpireLeases {
                 ids: call
                     .positional
                     .iter()
                     .map(|id| LeaseId(id.parse().unwrap()))
                     .collect(),
-            },
+            }),
             "register-client" => Command::RegisterClient {
                 client: client_id(&call.arg(0)),
             },
@@ -206,7 +208,11 @@ impl Runner {
         }
     }
 
-    fn page<T>(&mut self, page: Result<Page<T>, Refusal>, show: impl Fn(&T) -> String) -> Vec<String> {
+    fn page<T>(
+        &mut self,
+        page: Result<Page<T>, CoordinatorRejection>,
+        show: impl Fn(&T) -> String,
+    ) -> Vec<String> {
         match page {
             Ok(page) => {
                 self.token = page.next_token;
@@ -218,15 +224,15 @@ impl Runner {
                 let items = page.items.iter().map(|item| format!("= {}", show(item)));
                 items.chain([format!("  {more}")]).collect()
             }
-            Err(refusal) => vec![format!("! {refusal}")],
+            Err(rejection) => vec![format!("! {rejection}")],
         }
     }
 }
 
-fn one(read: Result<String, Refusal>) -> Vec<String> {
+fn one(read: Result<String, CoordinatorRejection>) -> Vec<String> {
     vec![match read {
         Ok(text) => format!("= {text}"),
-        Err(refusal) => format!("! {refusal}"),
+        Err(rejection) => format!("! {rejection}"),
     }]
 }
 

@@ -1,17 +1,20 @@
 //! Formats outcomes, objects and events as text.
 
-use quorate_machine::{
-    Alias, Applied, Change, ChangeSet, Collection, Database, Partition, Reply, Resource, Session, Shard,
+use quorate_coordinator::{
+    Alias, Collection, CoordinatorReply, Database, Partition, Resource, ResourceChange, Session, Shard,
 };
+use quorate_machine::{ApplyResult, Reply};
+use quorate_state::{Change, ChangeSet};
 
-pub(crate) fn outcome(applied: &Applied) -> String {
+pub(crate) fn outcome(applied: &ApplyResult) -> String {
     let again = if applied.replayed { "(again) " } else { "" };
     match &applied.outcome {
-        Ok(Reply::CollectionCreated { id, shards }) => {
+        Ok(Reply::Coordinator(CoordinatorReply::CollectionCreated { id, shards })) => {
             format!("= {again}collection {id} on {}", channels(shards))
         }
+        Ok(Reply::Coordinator(reply)) => format!("= {again}{reply:?}"),
         Ok(reply) => format!("= {again}{reply:?}"),
-        Err(refusal) => format!("! {again}{refusal}"),
+        Err(rejection) => format!("! {again}{rejection}"),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Explains why an assignment does not exist, and which worker serves a segment until a query node has loaded
 //! it.
 
-use quorate_machine::{
-    CollectionId, IndexId, IndexOutcome, Place, QueryReplicaId, Segment, SegmentId, SegmentState, Work,
+use quorate_coordinator::{
+    CollectionId, IndexId, IndexOutcome, QueryReplicaId, Segment, SegmentId, SegmentLocation, SegmentState,
+    Work,
 };
 
 use super::phrases::name;
@@ -66,8 +67,8 @@ fn why_not_loaded(
 /// Names the data node that must flush an open segment.
 fn flushing_node(context: &Context<'_>, segment: &Segment) -> String {
     let (collection, shard) = (segment.collection, segment.shard);
-    let holding = context.image.holding(Work::DataChannel { collection, shard });
-    let holder = holding.and_then(|holding| holding.holder);
+    let work_state = context.image.work_state(Work::DataChannel { collection, shard });
+    let holder = work_state.and_then(|work_state| work_state.holder);
     match holder.filter(|holder| context.pool.find(*holder).is_some()) {
         Some(holder) => name(context, holder),
         None => format!("the next data node assigned to shard {shard}"),
@@ -137,10 +138,10 @@ pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
         );
     }
     let seen = context.image.shard_segment(shard, segment);
-    match seen.map(|seen| seen.place) {
-        Some(Place::Leader) => Some(shard_leader_sentence(context, shard)),
-        Some(Place::Nobody) => Some("Meanwhile searches miss its rows.".to_owned()),
-        Some(Place::Growing | Place::Node(_)) => None,
+    match seen.map(|seen| seen.location) {
+        Some(SegmentLocation::Leader) => Some(shard_leader_sentence(context, shard)),
+        Some(SegmentLocation::Unavailable) => Some("Meanwhile searches miss its rows.".to_owned()),
+        Some(SegmentLocation::Growing | SegmentLocation::Node(_)) => None,
         None => Some("Meanwhile the segments that it was compacted from are served.".to_owned()),
     }
 }

@@ -8,7 +8,7 @@ mod phrases;
 #[cfg(test)]
 mod tests;
 
-use quorate_machine::{Assignment, Holding, Image, Work, WorkKind, WorkerId};
+use quorate_coordinator::{Assignment, CoordinatorState, Work, WorkKind, WorkState, WorkerId};
 use quorate_types::{Epoch, LogTime};
 
 use crate::balance::is_worth_moving;
@@ -54,7 +54,7 @@ pub struct Explanation {
 
 /// Explains each assignment independently. `now` is as in [`plan`](crate::plan).
 #[must_use]
-pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> {
+pub fn explain(image: &CoordinatorState, now: LogTime, works: &[Work]) -> Vec<Explanation> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let mut context = Context::new(image, now, &mut state, &limits);
     works
@@ -66,7 +66,12 @@ pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> 
 /// Explains why the state machine would reject moving an assignment to a worker, if that worker is the
 /// reason.
 #[must_use]
-pub fn explain_rejected_move(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Option<String> {
+pub fn explain_rejected_move(
+    image: &CoordinatorState,
+    now: LogTime,
+    work: Work,
+    to: WorkerId,
+) -> Option<String> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let context = Context::new(image, now, &mut state, &limits);
     let Some(index) = context.pool.find(to) else {
@@ -99,7 +104,7 @@ pub fn explain_rejected_move(image: &Image, now: LogTime, work: Work, to: Worker
 }
 
 fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
-    let Some(holding) = context.image.holding(work) else {
+    let Some(work_state) = context.image.work_state(work) else {
         return Explanation {
             work,
             state: AssignmentState::Absent,
@@ -108,30 +113,30 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
             sentences: absent::absent(context, work),
         };
     };
-    let (state, mut sentences) = match holding.holder {
-        _ if holding.retired => (AssignmentState::Retiring, leaving(context, &holding)),
-        None => free(context, work, &holding),
-        Some(holder) => match holding.next.filter(|_| context.pool.find(holder).is_some()) {
+    let (state, mut sentences) = match work_state.holder {
+        _ if work_state.retired => (AssignmentState::Retiring, leaving(context, &work_state)),
+        None => free(context, work, &work_state),
+        Some(holder) => match work_state.next.filter(|_| context.pool.find(holder).is_some()) {
             Some(next) => (
                 AssignmentState::Moving,
-                moving(context, work, &holding, (holder, next)),
+                moving(context, work, &work_state, (holder, next)),
             ),
-            None => assigned(context, work, &holding, holder),
+            None => assigned(context, work, &work_state, holder),
         },
     };
-    if !holding.retired
+    if !work_state.retired
         && let Some(meanwhile) = absent::meanwhile(context, work)
     {
         sentences.insert(1, meanwhile);
     }
-    if holding.failures > 0 {
-        sentences.push(phrases::failed(&holding));
+    if work_state.failures > 0 {
+        sentences.push(phrases::failed(&work_state));
     }
     Explanation {
         work,
         state,
-        holder: holding.holder,
-        next: holding.next,
+        holder: work_state.holder,
+        next: work_state.next,
         sentences: sentences
             .iter()
             .map(|sentence| phrases::capitalize(sentence))
@@ -139,8 +144,8 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
     }
 }
 
-fn leaving(context: &Context<'_>, holding: &Holding) -> Vec<String> {
-    let workers = [holding.holder, holding.next, holding.former];
+fn leaving(context: &Context<'_>, work_state: &WorkState) -> Vec<String> {
+    let workers = [work_state.holder, work_state.next, work_state.former];
     let names: Vec<_> = workers
         .into_iter()
         .flatten()
@@ -153,7 +158,7 @@ fn leaving(context: &Context<'_>, holding: &Holding) -> Vec<String> {
     )]
 }
 
-fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (AssignmentState, Vec<String>) {
+fn free(context: &mut Context<'_>, work: Work, work_state: &WorkState) -> (AssignmentState, Vec<String>) {
     // A segment's rows may still be served, by its shard leader.
     let unheld = match work.kind() {
         WorkKind::QuerySegment => "No query node has loaded the segment",
@@ -161,12 +166,12 @@ fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Assignment
             "No worker holds this assignment"
         }
     };
-    if holding.free_at > context.now {
-        let left_ms = holding.free_at.0 - context.now.0;
+    if work_state.free_at > context.now {
+        let left_ms = work_state.free_at.0 - context.now.0;
         let sentence = format!("{unheld}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
-    let next = match context.choose(work, holding.failures) {
+    let next = match context.choose(work, work_state.failures) {
         Some(index) => format!(
             "It is queued for placement; {} would get it now.",
             name(context, context.pool.live[index].id)
@@ -192,7 +197,7 @@ fn obstacles(context: &mut Context<'_>, work: Work, except: Option<WorkerId>) ->
 fn moving(
     context: &Context<'_>,
     work: Work,
-    holding: &Holding,
+    work_state: &WorkState,
     (holder, next): (WorkerId, WorkerId),
 ) -> Vec<String> {
     let (from, to) = (name(context, holder), name(context, next));
@@ -207,7 +212,7 @@ fn moving(
         .is_some_and(|index| context.pool.live[index].draining);
     let why = if is_draining {
         format!("It is moving because {from} is draining.")
-    } else if holding.stays_until > context.now {
+    } else if work_state.stays_until > context.now {
         "It was moved manually.".to_owned()
     } else {
         "It is moving to balance the load or to free a node for another replica.".to_owned()
@@ -218,7 +223,7 @@ fn moving(
 fn assigned(
     context: &mut Context<'_>,
     work: Work,
-    holding: &Holding,
+    work_state: &WorkState,
     holder: WorkerId,
 ) -> (AssignmentState, Vec<String>) {
     let worker = name(context, holder);
@@ -236,11 +241,11 @@ fn assigned(
         None => format!("It is assigned to {worker}."),
     };
     let mut sentences = vec![how];
-    if let Some(former) = holding.former {
+    if let Some(former) = work_state.former {
         let former = name(context, former);
         sentences.push(format!("{former} held it before and has not released it yet."));
     }
-    sentences.push(why_it_stays(context, work, holding, index));
+    sentences.push(why_it_stays(context, work, work_state, index));
     let state = if is_held {
         AssignmentState::Held
     } else {
@@ -262,7 +267,7 @@ fn held(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
 }
 
 /// Explains why an assignment is not moving to another worker.
-fn why_it_stays(context: &mut Context<'_>, work: Work, holding: &Holding, index: usize) -> String {
+fn why_it_stays(context: &mut Context<'_>, work: Work, work_state: &WorkState, index: usize) -> String {
     let kind = work.kind();
     let worker = &context.pool.live[index];
     let (id, worker, draining) = (worker.id, name(context, worker.id), worker.draining);
@@ -284,9 +289,11 @@ fn why_it_stays(context: &mut Context<'_>, work: Work, holding: &Holding, index:
                 no_eligible_worker(&obstacles, kind.worker())
             )
         }
-        _ if holding.stays_until > context.now => phrases::moved_here(holding.stays_until.0 - context.now.0),
+        _ if work_state.stays_until > context.now => {
+            phrases::moved_here(work_state.stays_until.0 - context.now.0)
+        }
         Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
-        Some(to) if is_worth_moving(context, work, index, to, holding.weight) => {
+        Some(to) if is_worth_moving(context, work, index, to, work_state.weight) => {
             let to = name(context, context.pool.live[to].id);
             format!(
                 "{to} has over 10% less load, so this or another assignment of {worker} will move there, \

@@ -1,6 +1,6 @@
 //! Phrases that explanations share.
 
-use quorate_machine::{Holding, WorkerId, WorkerKind};
+use quorate_coordinator::{WorkState, WorkerId, WorkerKind};
 
 use crate::context::Context;
 use crate::selection::Obstacle;
@@ -54,12 +54,12 @@ pub(super) fn moved_here(ms: u64) -> String {
     format!("It stays there for another {minutes} min because it was moved there manually.")
 }
 
-pub(super) fn failed(holding: &Holding) -> String {
-    let times = match holding.failures {
+pub(super) fn failed(work_state: &WorkState) -> String {
+    let times = match work_state.failures {
         1 => "once".to_owned(),
         failures => format!("{failures} times in a row"),
     };
-    format!("It failed {times}; last error: {:?}.", holding.failure)
+    format!("It failed {times}; last error: {:?}.", work_state.failure)
 }
 
 /// Explains why no worker can take an assignment. `obstacles` lists the workers of the required kind, each

@@ -2,7 +2,8 @@
 
 mod segments;
 
-use quorate_machine::{Command, QueryCommand, Said, Work, WorkCommand, WorkMove, WorkReport};
+use quorate_coordinator::{QueryCommand, Work, WorkCommand, WorkMove, WorkReport, WorkStatus};
+use quorate_machine::Command;
 
 use super::*;
 use crate::fixture::World;
@@ -22,7 +23,7 @@ fn world(workers: &[&str], replicas: u32) -> (World, Work, Vec<Work>) {
     if replicas > 0 {
         world.load("a", replicas, &[]);
         let load = world.image().load(collection).expect("it is loaded");
-        let channel = |replica: quorate_machine::QueryReplica| Work::QueryChannel {
+        let channel = |replica: quorate_coordinator::QueryReplica| Work::QueryChannel {
             collection,
             replica: replica.id,
             shard: 0,
@@ -135,7 +136,7 @@ fn a_pending_or_paused_balancer_move_is_explained() {
         "Data node d2 has over 10% less load, so this or another assignment of data node d1 will move \
          there, a few at a time."
     );
-    world.apply(&Command::Query(QueryCommand::PauseBalance { paused: true }));
+    world.apply(&Command::from(QueryCommand::PauseBalance { paused: true }));
     assert_eq!(last(&world), "It stays there because balancing is paused.");
 }
 
@@ -145,7 +146,7 @@ fn a_manual_move_is_explained() {
     world.settle();
     world.join("d2", "", &[]);
     let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
-    world.apply(&Command::Work(WorkCommand::Move(WorkMove { work, from, to })));
+    world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
     assert!(explanation(&world, work).ends_with("It was moved manually."));
     world.report();
     world.report();
@@ -161,9 +162,9 @@ fn fail(world: &mut World, worker: &str, work: Work) {
     let why = "no room".to_owned();
     let reports = vec![WorkReport {
         work,
-        said: Said::Failed { why },
+        status: WorkStatus::Failed { why },
     }];
-    world.apply(&Command::Work(WorkCommand::Report {
+    world.apply(&Command::from(WorkCommand::Report {
         session: session.id,
         epoch: session.epoch,
         reports,

@@ -11,7 +11,7 @@ use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
 use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_client::{Client, Worker, WorkerBuilder, WorkerState};
-use quorate_replica::machine::{WorkKind, WorkerKind};
+use quorate_coordinator::{WorkKind, WorkerKind};
 
 use crate::cluster::{Cluster, collection, malformed_field, until, until_true};
 use crate::sessions::{SessionStream, new_session, resume};
@@ -153,9 +153,9 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
     let replica = cluster.at(0).replica();
     let failure = || async {
         let image = replica.read_stale().unwrap().image;
-        let (_, work) = image.free_works(WorkKind::DataChannel).next()?;
+        let (_, work) = image.unassigned_work(WorkKind::DataChannel).next()?;
         image
-            .holding(work)
+            .work_state(work)
             .map(|holding| holding.failure)
             .filter(|failure| !failure.is_empty())
     };

@@ -15,7 +15,7 @@ use quorate_api::v1;
 use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Stream};
-use quorate_replica::machine::FEATURE_LEVEL_MAX;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -193,7 +193,7 @@ impl Cluster {
         let is_raised = |coordinator: &Coordinator| {
             let stale = coordinator.replica().read_stale();
             stale.is_ok_and(|stale| {
-                stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.chores().next().is_none()
+                stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.jobs().next().is_none()
             })
         };
         until_true("the feature level is raised", || self.running().all(is_raised)).await;

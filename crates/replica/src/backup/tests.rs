@@ -4,10 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use quorate_coordinator::CreateDatabase;
 use quorate_format::envelope;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
-use quorate_machine::{Command, CreateDatabase, Image, Machine};
+use quorate_machine::{Command, Image, Machine};
 use quorate_store::{DiskOptions, DiskStore, SnapshotEncoder, SnapshotMeta, Store};
 use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term, chain};
 use tempfile::TempDir;
@@ -215,7 +216,7 @@ fn a_large_state_comes_in_bounded_chunks() {
         (0..60).map(property).collect()
     };
     for number in 1..10 {
-        let command = Command::CreateDatabase(CreateDatabase {
+        let command = Command::from(CreateDatabase {
             name: format!("d{number}"),
             properties: properties(number),
         });

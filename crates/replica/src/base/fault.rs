@@ -25,7 +25,7 @@ pub enum Fault {
         index: Index,
         /// The state machine's error.
         #[source]
-        cause: quorate_machine::Fault,
+        cause: quorate_machine::ApplyError,
     },
     /// A snapshot cannot be restored.
     #[error("a snapshot cannot be restored: {why}")]

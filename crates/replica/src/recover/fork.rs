@@ -6,7 +6,9 @@
 
 use std::path::PathBuf;
 
-use quorate_machine::{Command, FEATURE_LEVEL_MAX, NewMember};
+use quorate_kv::NewMember;
+use quorate_machine::Command;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_store::Store;
 use quorate_types::limits::GROUP_SIZES;
 use quorate_types::{ClusterId, Member, MemberName};
@@ -66,7 +68,7 @@ impl Recovery {
         }];
         let others = listed.iter().filter(|other| other.name != *source);
         commands.extend(others.map(|other| {
-            Command::AddPendingMember(NewMember {
+            Command::from(NewMember {
                 name: other.name.to_string(),
                 peer_address: other.peer_address.clone(),
                 promote: true,

@@ -9,7 +9,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, entropy};
-use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
+use quorate_kv::KvReply;
+use quorate_machine::{Command, Image, Outcome, Rejection, RequestId};
 use quorate_store::Store;
 use quorate_types::limits::COMMAND_BYTES_MAX;
 use quorate_types::{BootId, ClusterId, Index, LogTime, Member, NodeId, Revision, Term, Timestamp};
@@ -203,7 +204,7 @@ impl Replica {
         let group = self.group()?;
         let (outcome, index) = group.forwarder.propose(&command, deadline).await?;
         // While an image exists, each write copies what it changes, so small results take none.
-        if !matches!(&outcome, Ok(quorate_machine::Reply::Kv(reply)) if reply.rows_omitted) {
+        if !matches!(&outcome, Ok(quorate_machine::Reply::Kv(KvReply::Txn(reply))) if reply.rows_omitted) {
             return Ok((outcome, index));
         }
         let whole = group.applied_state.image_with(index).complete(&command, outcome);
@@ -453,7 +454,11 @@ impl Replica {
     /// Allocates `count` (1 to [`IDS_PER_REQUEST_MAX`](quorate_types::limits::IDS_PER_REQUEST_MAX))
     /// consecutive ids and returns the first. No id is ever allocated twice. Safe to retry after an error. A
     /// rejection is returned in the inner result.
-    pub async fn take_ids(&self, count: u64, deadline: Instant) -> Result<Result<u64, Refusal>, Unavailable> {
+    pub async fn take_ids(
+        &self,
+        count: u64,
+        deadline: Instant,
+    ) -> Result<Result<u64, Rejection>, Unavailable> {
         self.group()?.ids.take(count, deadline).await
     }
 

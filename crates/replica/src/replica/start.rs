@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use quorate_machine::{FEATURE_LEVEL_MAX, Machine};
+use quorate_machine::Machine;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::BootId;
 use tokio::sync::watch;
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::{Image, WorkKind};
+use quorate_coordinator::WorkKind;
+use quorate_machine::Image;
 use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 
 use super::group::Group;
@@ -413,7 +414,7 @@ fn warn(status: &mut Status) {
 #[expect(clippy::cast_precision_loss, reason = "metrics are doubles")]
 fn free_works(image: &Image) -> Gauge {
     let free = |kind: &WorkKind| {
-        let count = image.free_works(*kind).take(UNASSIGNED_COUNTED_MAX).count();
+        let count = image.unassigned_work(*kind).take(UNASSIGNED_COUNTED_MAX).count();
         (
             format!("kind=\"{}\"", kind.to_string().replace(' ', "_")),
             count as f64,

@@ -192,7 +192,8 @@ pub(crate) fn from_unavailable(unavailable: wire::Unavailable) -> Result<Unavail
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::{Refusal, Reply};
+    use quorate_coordinator::{CoordinatorRejection, CoordinatorReply};
+    use quorate_machine::{Rejection, Reply};
 
     use super::*;
     use crate::consensus::term::LeaderTerm;
@@ -233,9 +234,15 @@ mod tests {
         let cases = [
             (
                 "accepted",
-                applied(Ok(Reply::IdsAllocated { first: 1, count: 2 })),
+                applied(Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated {
+                    first: 1,
+                    count: 2,
+                }))),
             ),
-            ("rejected", applied(Err(Refusal::DatabaseLimit))),
+            (
+                "rejected",
+                applied(Err(Rejection::Coordinator(CoordinatorRejection::DatabaseLimit))),
+            ),
             (
                 "too large to send",
                 Ok(Proposed {
@@ -300,7 +307,9 @@ mod tests {
             let name = "x".repeat(bytes);
             let result = Ok(Proposed {
                 index: Index(1),
-                outcome: Some(Err(Refusal::DatabaseNotFound { name })),
+                outcome: Some(Err(Rejection::Coordinator(
+                    CoordinatorRejection::DatabaseNotFound { name },
+                ))),
             });
             let read = round_trip(vec![(0, result)]);
             let outcome = &read[0].1.as_ref().expect("decided").outcome;

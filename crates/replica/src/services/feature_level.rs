@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use quorate_machine::{Command, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
+use quorate_machine::Command;
+use quorate_state::feature::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
 use quorate_types::Member;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::{AllocId, Command, Refusal, Reply};
+use quorate_coordinator::{AllocId, CoordinatorReply};
+use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::limits::IDS_PER_REQUEST_MAX;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
@@ -71,7 +72,7 @@ impl Ids {
         &self,
         count: u64,
         deadline: Instant,
-    ) -> Result<Result<u64, Refusal>, Unavailable> {
+    ) -> Result<Result<u64, Rejection>, Unavailable> {
         let ranges = timeout_at(deadline, self.ranges.lock()).await;
         let mut ranges = ranges.map_err(|_| Unavailable::TimedOut)?;
         if let Some(first) = ranges.allocate(count) {
@@ -119,8 +120,8 @@ async fn fetch(
     proposer: &Proposer,
     count: u64,
     deadline: Instant,
-) -> Result<Result<Range<u64>, Refusal>, Unavailable> {
-    let command = Command::AllocId(AllocId { count });
+) -> Result<Result<Range<u64>, Rejection>, Unavailable> {
+    let command = Command::from(AllocId { count });
     let result = match proposer.propose(&command, None, deadline).await {
         Ok(result) => result,
         // Whether or not the range was reserved, none of its ids was issued.
@@ -128,7 +129,9 @@ async fn fetch(
         Err(unavailable) => return Err(unavailable),
     };
     match result.outcome {
-        Ok(Reply::IdsAllocated { first, count }) => Ok(Ok(first..first + count)),
+        Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count })) => {
+            Ok(Ok(first..first + count))
+        }
         Ok(other) => unreachable!("an allocation returns ids, not {other:?}"),
         Err(rejection) => Ok(Err(rejection)),
     }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_coordinator::CoordinatorCommand;
 use quorate_machine::Command;
 use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::LogTime;
@@ -55,7 +56,7 @@ async fn plan_forever(context: &JobContext) {
                 moves = plan.moves,
                 "proposing assignment changes"
             );
-            if !propose(context, &plan.commands).await {
+            if !propose(context, plan.commands).await {
                 sleep(RETRY_PAUSE).await;
             }
             continue;
@@ -75,8 +76,9 @@ async fn plan_forever(context: &JobContext) {
 }
 
 /// Proposes independent commands concurrently. Returns whether all of them got an outcome.
-async fn propose(context: &JobContext, commands: &[Command]) -> bool {
+async fn propose(context: &JobContext, commands: Vec<CoordinatorCommand>) -> bool {
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
+    let commands: Vec<_> = commands.into_iter().map(Command::from).collect();
     let proposals = commands
         .iter()
         .map(|command| context.proposer.propose(command, None, deadline));

@@ -12,7 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use quorate_machine::{Command, ExpireRoleCandidate, Outcome, Role, TransferRole, role_expiry_ms};
+use quorate_coordinator::{
+    CoordinatorCommand, ElectedRole, ExpireRoleCandidate, TransferRole, role_expiry_ms,
+};
+use quorate_machine::{Command, Outcome};
 use quorate_types::ClusterId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -58,7 +61,7 @@ impl Roles {
                 return Ok(Err(rejection));
             }
         }
-        if let Command::RoleHeartbeat(heartbeat) = &mut command {
+        if let Command::Coordinator(CoordinatorCommand::RoleHeartbeat(heartbeat)) = &mut command {
             heartbeat.cluster = Bytes::copy_from_slice(&self.cluster.to_bytes());
             heartbeat.uptime_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         }
@@ -127,10 +130,7 @@ impl Roles {
 
     async fn propose_expiry(&self, expiry: ExpireRoleCandidate) {
         let role = expiry.role.clone();
-        let (command, deadline) = (
-            Command::ExpireRoleCandidate(expiry),
-            Instant::now() + PROPOSE_TIMEOUT,
-        );
+        let (command, deadline) = (Command::from(expiry), Instant::now() + PROPOSE_TIMEOUT);
         match self.proposer.propose(&command, None, deadline).await {
             Ok(_) => tracing::info!(role, "a candidate missed its heartbeats"),
             // The next check finds it again.
@@ -140,7 +140,7 @@ impl Roles {
 
     async fn propose_preemption(&self, transfer: TransferRole) {
         let role = transfer.role.clone();
-        let (command, deadline) = (Command::TransferRole(transfer), Instant::now() + PROPOSE_TIMEOUT);
+        let (command, deadline) = (Command::from(transfer), Instant::now() + PROPOSE_TIMEOUT);
         if let Err(error) = self.proposer.propose(&command, None, deadline).await {
             // The candidate's next heartbeat makes it overdue again.
             tracing::debug!(%error, role, "could not preempt a holder");
@@ -154,7 +154,7 @@ struct Preemptions(BTreeMap<(u64, Bytes), (Instant, u64)>);
 
 impl Preemptions {
     /// Returns a transfer for each holder that a standby should have preempted with its latest heartbeat.
-    fn update(&mut self, roles: &[Role], now: Instant) -> Vec<TransferRole> {
+    fn update(&mut self, roles: &[ElectedRole], now: Instant) -> Vec<TransferRole> {
         let (before, mut overdue) = (std::mem::take(&mut self.0), Vec::new());
         for role in roles {
             let (status, standbys) = (role.status(), role.standbys());
@@ -191,7 +191,7 @@ struct Timers(BTreeMap<(String, Bytes, u64), Instant>);
 
 impl Timers {
     /// Starts timers for new heartbeats, drops the others', and returns the candidates whose time is up.
-    fn update(&mut self, roles: &[Role], now: Instant) -> Vec<ExpireRoleCandidate> {
+    fn update(&mut self, roles: &[ElectedRole], now: Instant) -> Vec<ExpireRoleCandidate> {
         let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
         for role in roles {
             for candidate in &role.candidates {
@@ -213,7 +213,7 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::{RoleCandidate, RoleHolder};
+    use quorate_coordinator::{RoleCandidate, RoleHolder};
 
     use super::*;
 
@@ -240,7 +240,7 @@ mod tests {
                 sequence,
                 ..RoleCandidate::default()
             };
-            let mut role = Role::default();
+            let mut role = ElectedRole::default();
             role.candidates
                 .extend([candidate("a", 100), candidate("b", priority)]);
             role.holder = Some(RoleHolder {
@@ -269,7 +269,7 @@ mod tests {
             (6_400, 3, false),
         ];
         for (at_ms, sequence, is_due) in steps {
-            let mut role = Role::default();
+            let mut role = ElectedRole::default();
             role.candidates.push(RoleCandidate {
                 ttl_ms: 3_000,
                 sequence,

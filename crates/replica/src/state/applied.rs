@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use quorate_machine::{FEATURE_LEVEL_FIRST, Image, Machine};
+use quorate_machine::{Image, Machine};
+use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::{Index, Revision};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
@@ -322,7 +323,9 @@ impl AppliedState {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use quorate_machine::{Command, FEATURE_LEVEL_MAX, KvOp, KvPut, KvTxn, Machine};
+    use quorate_kv::{KvCommand, KvOp, KvPut, KvTxn};
+    use quorate_machine::{Command, Machine};
+    use quorate_state::feature::FEATURE_LEVEL_MAX;
 
     use super::*;
 
@@ -349,7 +352,7 @@ mod tests {
             key: "key".into(),
             ..KvPut::default()
         });
-        let write = Command::Kv(KvTxn {
+        let write = Command::from(KvTxn {
             success: vec![put],
             ..KvTxn::default()
         });
@@ -358,9 +361,9 @@ mod tests {
         let raise = Command::RaiseFeatureLevel {
             level: FEATURE_LEVEL_MAX,
         };
-        let compact = Command::CompactKv {
+        let compact = Command::Kv(KvCommand::Compact {
             revision: writes as u64,
-        };
+        });
         let commands = [&raise]
             .into_iter()
             .chain(std::iter::repeat_n(&write, writes))

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_machine::ChangeSet;
+use quorate_state::ChangeSet;
 use quorate_types::Revision;
 use quorate_types::limits::WATCHERS_MAX;
 use tokio::sync::watch;
@@ -155,14 +155,15 @@ impl Drop for Slot {
 mod tests {
     use std::sync::atomic::AtomicBool;
 
-    use quorate_machine::{Command, CreateDatabase, Machine};
+    use quorate_coordinator::CreateDatabase;
+    use quorate_machine::{Command, Machine};
     use quorate_types::Index;
 
     use super::*;
 
     fn create(machine: &mut Machine, numbers: std::ops::Range<u64>) {
         for number in numbers {
-            let create = Command::CreateDatabase(CreateDatabase {
+            let create = Command::from(CreateDatabase {
                 name: format!("d{number}"),
                 properties: Default::default(),
             });

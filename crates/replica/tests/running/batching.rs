@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_replica::machine::{AllocId, Command};
+use quorate_coordinator::AllocId;
+use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use tokio::time::Instant;
@@ -29,7 +30,7 @@ fn a_write_waits_only_for_the_batches_before_it() {
             let begun = Instant::now();
             let write = |writer: usize| async move {
                 for _ in 0..WRITES {
-                    let command = Command::AllocId(AllocId { count: 1 });
+                    let command = Command::from(AllocId { count: 1 });
                     let written = replicas[writer % 3].propose_anywhere(command, soon()).await;
                     written.unwrap().0.unwrap();
                 }

@@ -1,7 +1,8 @@
 //! A follower that is far behind is not ready, and resumes an interrupted snapshot transfer.
 
 use futures_util::future::join_all;
-use quorate_replica::machine::{AllocId, Command};
+use quorate_coordinator::AllocId;
+use quorate_machine::Command;
 use quorate_replica::{Readiness, SnapshotEvery};
 
 use crate::harness::{Group, put, soon, until};
@@ -81,7 +82,7 @@ async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
         group.crash(behind);
         let replica = group.replica(leader);
         for _ in 0..THOUSANDS {
-            let write = |_| replica.propose_anywhere(Command::AllocId(AllocId { count: 1 }), soon());
+            let write = |_| replica.propose_anywhere(Command::from(AllocId { count: 1 }), soon());
             for written in join_all((0..1_000).map(write)).await {
                 written.unwrap().0.unwrap();
             }

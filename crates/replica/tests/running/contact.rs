@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use quorate_replica::machine::{AllocId, Command};
+use quorate_coordinator::AllocId;
+use quorate_machine::Command;
 use quorate_replica::{Contact, Profile, Readiness, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
@@ -98,7 +99,7 @@ fn slow_disks_cut_no_replica_off() {
             let contacts: Vec<_> = replicas.iter().map(Replica::contact).collect();
             for _ in 0..4 {
                 disks.iter().for_each(|disk| disk.stall(true));
-                let write = Command::AllocId(AllocId { count: 1 });
+                let write = Command::from(AllocId { count: 1 });
                 let sync = async {
                     sleep(Duration::from_secs(4)).await;
                     disks.iter().for_each(|disk| disk.stall(false));
@@ -150,7 +151,7 @@ fn replicas_stay_ready_under_writes_and_after_a_transfer() {
             sleep(Duration::from_millis(10)).await;
             // For longer than a check of the leader is valid.
             for _ in 0..80 {
-                let write = Command::AllocId(AllocId { count: 1 });
+                let write = Command::from(AllocId { count: 1 });
                 replicas[leader].propose(&write, None, soon()).await.unwrap();
                 assert_eq!(not_ready(&replicas), Vec::<usize>::new());
                 sleep(Duration::from_millis(50)).await;

@@ -4,26 +4,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, database, soon, until};
-use crate::held_network::HeldNetwork;
-use crate::paused;
 use futures_util::future::join_all;
-use quorate_replica::machine::{AllocId, Command, Outcome, Refusal, Reply};
+use quorate_coordinator::{AllocId, CoordinatorRejection, CoordinatorReply};
+use quorate_machine::{Command, Outcome, Rejection, Reply};
 use quorate_replica::{Profile, Replica, Unavailable};
 use quorate_types::limits::{CLIENT_IDLE_MS, PROPOSALS_IN_FLIGHT_MAX};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::harness::{Group, TIMEOUT, database, soon, until};
+use crate::held_network::HeldNetwork;
+use crate::paused;
+
 /// The number of ids that one write allocates.
 const COUNT: u64 = 3;
 
 fn ids() -> Command {
-    Command::AllocId(AllocId { count: COUNT })
+    Command::from(AllocId { count: COUNT })
 }
 
 fn first(outcome: Outcome) -> u64 {
     match outcome {
-        Ok(Reply::IdsAllocated { first, count: COUNT }) => first,
+        Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: COUNT })) => first,
         other => panic!("{other:?}"),
     }
 }
@@ -131,7 +133,10 @@ async fn every_replica_takes_writes_and_reads() {
             .await
             .unwrap();
         assert!(
-            matches!(outcome, Ok(Reply::DatabaseCreated { .. })),
+            matches!(
+                outcome,
+                Ok(Reply::Coordinator(CoordinatorReply::DatabaseCreated { .. }))
+            ),
             "{outcome:?}"
         );
         let own = group.replica(index).read_stale().unwrap().image;
@@ -149,7 +154,12 @@ async fn every_replica_takes_writes_and_reads() {
             .propose_anywhere(database(&name), soon())
             .await;
         assert!(
-            matches!(again.unwrap().0, Err(Refusal::DatabaseExists { .. })),
+            matches!(
+                again.unwrap().0,
+                Err(Rejection::Coordinator(
+                    CoordinatorRejection::DatabaseExists { .. }
+                ))
+            ),
             "a rejection is forwarded too"
         );
     }

@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, database, soon};
-use quorate_replica::machine::{AllocId, Command, Refusal, Reply, RequestId, Worker, WorkerKind};
+use quorate_coordinator::{AllocId, CoordinatorRejection, CoordinatorReply, Worker, WorkerKind};
+use quorate_machine::{Command, Rejection, Reply, RequestId};
 use quorate_replica::{ChangeReason, SnapshotEvery, Unavailable};
 use quorate_types::ClientId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::harness::{Group, TIMEOUT, database, soon};
 
 #[tokio::test]
 async fn one_replica_alone_forms_and_serves() {
     let group = Group::started(1).await;
     assert!(matches!(
         group.propose(0, database("books")).await,
-        Ok(Reply::DatabaseCreated { .. })
+        Ok(Reply::Coordinator(CoordinatorReply::DatabaseCreated { .. }))
     ));
     let image = group.replica(0).read(soon()).await.unwrap();
     assert_eq!(image.describe_database("books").unwrap().name, "books");
@@ -166,7 +168,7 @@ async fn a_leader_reads_on_whichever_follower_is_gone() {
         let follower = (leader + distance) % 3;
         group.crash(follower);
         for _ in 0..10 {
-            let command = Command::AllocId(AllocId { count: 1 });
+            let command = Command::from(AllocId { count: 1 });
             let written = group
                 .replica(leader)
                 .propose(&command, None, soon())
@@ -194,7 +196,7 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
         sequence: 1,
         floor: 1,
     };
-    let command = Command::AllocId(AllocId { count: 10 });
+    let command = Command::from(AllocId { count: 10 });
     let first = group
         .replica(leader)
         .propose(&command, Some(request), soon())
@@ -210,7 +212,13 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
         .unwrap()
         .outcome;
     assert_eq!(first, second);
-    assert!(matches!(first, Ok(Reply::IdsAllocated { count: 10, .. })));
+    assert!(matches!(
+        first,
+        Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated {
+            count: 10,
+            ..
+        }))
+    ));
 }
 
 #[tokio::test]
@@ -276,7 +284,7 @@ async fn a_status_has_the_digest_of_the_index_that_it_names() {
         digests.len()
     });
     for _ in 0..2_000 {
-        let command = Command::AllocId(AllocId { count: 1 });
+        let command = Command::from(AllocId { count: 1 });
         group.propose(0, command).await.unwrap();
     }
     stop.send_replace(true);
@@ -330,7 +338,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
     let lagging = (leader + 1) % 3;
     group.crash(lagging);
     for id in 0..1_000 {
-        let command = Command::AllocId(AllocId { count: 1 + id % 3 });
+        let command = Command::from(AllocId { count: 1 + id % 3 });
         group.propose(leader, command).await.unwrap();
     }
     group.start(lagging).await;
@@ -429,7 +437,13 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
         .await
         .unwrap()
         .unwrap_err();
-    assert!(matches!(fenced, Refusal::SessionFenced { .. }), "{fenced:?}");
+    assert!(
+        matches!(
+            fenced,
+            Rejection::Coordinator(CoordinatorRejection::SessionFenced { .. })
+        ),
+        "{fenced:?}"
+    );
 
     sessions.suspect(second.session);
     let gone = async {

@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_coordinator::CreateDatabase;
 use quorate_host::{BoxFuture, Clock, Listener, Network, Stream, SystemClock, Tcp};
-use quorate_replica::machine::{Command, CreateDatabase, KvOp, KvPut, KvTxn};
+use quorate_kv::{KvOp, KvPut, KvTxn};
+use quorate_machine::Command;
 use quorate_replica::{
     Listeners, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
 };
@@ -272,7 +274,7 @@ impl Group {
         &self.nodes[&index].replica
     }
 
-    pub(crate) async fn propose(&self, index: usize, command: Command) -> quorate_replica::machine::Outcome {
+    pub(crate) async fn propose(&self, index: usize, command: Command) -> quorate_machine::Outcome {
         self.replica(index)
             .propose(&command, None, soon())
             .await
@@ -311,7 +313,7 @@ pub(crate) fn put(key: usize, bytes: usize) -> Command {
 }
 
 pub(crate) fn put_command(put: KvPut) -> Command {
-    Command::Kv(KvTxn {
+    Command::from(KvTxn {
         success: vec![KvOp::Put(put)],
         ..KvTxn::default()
     })
@@ -322,7 +324,7 @@ pub(crate) fn soon() -> Instant {
 }
 
 pub(crate) fn database(name: &str) -> Command {
-    Command::CreateDatabase(CreateDatabase {
+    Command::from(CreateDatabase {
         name: name.to_owned(),
         properties: BTreeMap::new(),
     })

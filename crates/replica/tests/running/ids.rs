@@ -1,7 +1,8 @@
 //! Id allocation in whole clusters: after the first request, no request waits for the log.
 
+use quorate_coordinator::{AllocId, CoordinatorReply};
+use quorate_machine::{Command, Reply};
 use quorate_replica::Replica;
-use quorate_replica::machine::{AllocId, Command, Reply};
 
 use crate::harness::{Group, soon};
 
@@ -20,10 +21,8 @@ async fn the_next_range_is_prefetched() {
     assert_eq!(take(group.replica(leader)).await, first + 1);
     // Once the next range is reserved, ids from the log come after it.
     loop {
-        let outcome = group
-            .propose(leader, Command::AllocId(AllocId { count: 1 }))
-            .await;
-        let Ok(Reply::IdsAllocated { first: after, .. }) = outcome else {
+        let outcome = group.propose(leader, Command::from(AllocId { count: 1 })).await;
+        let Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first: after, .. })) = outcome else {
             panic!("{outcome:?}")
         };
         if after >= first + 2 * RANGE {

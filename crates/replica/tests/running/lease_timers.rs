@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_replica::machine::{Command, Worker, WorkerKind};
+use quorate_coordinator::{Worker, WorkerKind};
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
@@ -29,10 +31,10 @@ impl Cluster {
     async fn start(orphan_grace: Option<Duration>) -> Self {
         let network = HeldNetwork::new();
         let replicas = paused::cluster_with_grace(&network, &[Profile::Zone; 3], orphan_grace).await;
-        let grant = Command::GrantKvLease {
+        let grant = Command::Kv(KvCommand::GrantLease {
             lease: LEASE,
             ttl_s: TTL_S,
-        };
+        });
         let granted = replicas[0].propose_anywhere(grant, soon()).await;
         granted.unwrap().0.unwrap();
         Self { network, replicas }

@@ -2,19 +2,24 @@
 
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, soon};
 use bytes::Bytes;
+use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvRejection, KvReply, KvTxn};
+use quorate_machine::{Command, Rejection, Reply};
 use quorate_replica::Replica;
-use quorate_replica::machine::{Command, KvOp, KvPut, KvRange, KvTxn, Refusal, Reply};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::harness::{Group, TIMEOUT, soon};
 
 const TTL_S: u64 = 1;
 const TTL: Duration = Duration::from_secs(TTL_S);
 
 async fn grant(replica: &Replica, lease: i64) {
-    let command = Command::GrantKvLease { lease, ttl_s: TTL_S };
+    let command = Command::Kv(KvCommand::GrantLease { lease, ttl_s: TTL_S });
     let granted = replica.propose_anywhere(command, soon()).await.unwrap().0;
-    assert!(matches!(granted, Ok(Reply::KvLeaseGranted { .. })), "{granted:?}");
+    assert!(
+        matches!(granted, Ok(Reply::Kv(KvReply::LeaseGranted { .. }))),
+        "{granted:?}"
+    );
 }
 
 async fn put(replica: &Replica, key: &'static str, lease: i64) -> bool {
@@ -23,13 +28,13 @@ async fn put(replica: &Replica, key: &'static str, lease: i64) -> bool {
         lease,
         ..KvPut::default()
     };
-    let command = Command::Kv(KvTxn {
+    let command = Command::from(KvTxn {
         success: vec![KvOp::Put(put)],
         ..KvTxn::default()
     });
     match replica.propose_anywhere(command, soon()).await.unwrap().0 {
         Ok(_) => true,
-        Err(Refusal::KvLeaseNotFound { .. }) => false,
+        Err(Rejection::Kv(KvRejection::LeaseNotFound { .. })) => false,
         other => panic!("{other:?}"),
     }
 }
@@ -155,7 +160,7 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
     let replica = group.replica((leader + 1) % 3);
     grant(replica, 7).await;
     sleep(TTL / 2).await;
-    let revoke = Command::RevokeKvLease { lease: 7 };
+    let revoke = Command::Kv(KvCommand::RevokeLease { lease: 7 });
     // It may have expired, if the machine stalled.
     let _ = replica.propose_anywhere(revoke, soon()).await.unwrap();
     let begun = Instant::now();

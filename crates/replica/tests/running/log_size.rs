@@ -1,7 +1,9 @@
 //! Large entries are removed from the log long before there are enough of them for a snapshot.
 
 use futures_util::future::join_all;
-use quorate_replica::machine::{AllocId, Command, KvPut};
+use quorate_coordinator::AllocId;
+use quorate_kv::KvPut;
+use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
@@ -56,7 +58,7 @@ fn a_snapshot_does_not_lower_a_purge_that_waits_for_a_follower() {
         let leader = &replicas[0];
         // The entries in flight to this follower keep the leader from purging.
         network.hold(|flow| flow.caller == 0 && flow.callee == 2);
-        let small = Command::AllocId(AllocId { count: 1 });
+        let small = Command::from(AllocId { count: 1 });
         join_all((0..400).map(|_| leader.propose(&small, None, soon()))).await;
         let (large, mut indexes) = (large_entry(), Vec::new());
         for _ in 0..128 {

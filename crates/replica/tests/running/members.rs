@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, soon, until};
-use quorate_replica::machine::{AllocId, Command, NewMember, Reply};
+use quorate_coordinator::AllocId;
+use quorate_kv::{KvReply, NewMember};
+use quorate_machine::{Command, Reply};
 use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::harness::{Group, TIMEOUT, soon, until};
 
 fn change(promote: &[NodeId], remove: &[NodeId], force: bool) -> MemberChange {
     MemberChange {
@@ -126,7 +129,7 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
         assert_eq!(ids(&members, true).len(), 2);
         assert!(members.iter().all(|(member, _)| member.node != leaves));
         let rest = (leader + 1) % 3;
-        let write = Command::AllocId(AllocId { count: 1 });
+        let write = Command::from(AllocId { count: 1 });
         let (outcome, _) = group.replica(rest).propose_anywhere(write, soon()).await.unwrap();
         assert!(outcome.is_ok(), "the others go on");
     }
@@ -150,7 +153,7 @@ async fn all_voters_are_replaced_in_one_request() {
         for gone in 0..size {
             group.crash(gone);
         }
-        let write = Command::AllocId(AllocId { count: 1 });
+        let write = Command::from(AllocId { count: 1 });
         group.propose(index, write).await.unwrap();
     }
 }
@@ -187,7 +190,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
     let leader = group.leader().await;
     let mut reserved = Vec::new();
     for (name, promote) in [("r3", true), ("r4", false), ("r5", true)] {
-        let command = Command::AddPendingMember(NewMember {
+        let command = Command::from(NewMember {
             name: name.to_owned(),
             peer_address: String::new(),
             promote,
@@ -197,7 +200,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
             .propose_anywhere(command, soon())
             .await
             .unwrap();
-        let Ok(Reply::PendingMemberChanged { node, existed: false }) = outcome else {
+        let Ok(Reply::Kv(KvReply::PendingMemberChanged { node, existed: false })) = outcome else {
             panic!("{outcome:?}");
         };
         reserved.push(node);

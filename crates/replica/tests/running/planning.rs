@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, soon};
-use quorate_replica::machine::{
-    CloseSession, Command, CreateCollection, DataType, Field, Image, OpenSession, Reply, Said, Schema,
-    Session, Work, WorkCommand, WorkKind, WorkReport, Worker, WorkerKind,
+use quorate_coordinator::{
+    CloseSession, CoordinatorReply, CreateCollection, DataType, Field, OpenSession, Schema, Session, Work,
+    WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerKind,
 };
+use quorate_machine::{Command, Image, Reply};
 use quorate_types::limits::SESSION_TTL_MS_MAX;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::harness::{Group, TIMEOUT, soon};
 
 const KIND: WorkKind = WorkKind::DataChannel;
 
@@ -26,9 +28,12 @@ async fn create(group: &Group, name: &str) {
     let mut create = CreateCollection::new(name, schema);
     create.shards = 2;
     let leader = group.leader().await;
-    let created = group.propose(leader, Command::CreateCollection(create)).await;
+    let created = group.propose(leader, Command::from(create)).await;
     assert!(
-        matches!(created, Ok(Reply::CollectionCreated { .. })),
+        matches!(
+            created,
+            Ok(Reply::Coordinator(CoordinatorReply::CollectionCreated { .. }))
+        ),
         "{created:?}"
     );
 }
@@ -45,9 +50,15 @@ async fn join(group: &Group, name: &str) {
     let ttl_ms = SESSION_TTL_MS_MAX;
     let leader = group.leader().await;
     let opened = group
-        .propose(leader, Command::OpenSession(OpenSession { worker, ttl_ms }))
+        .propose(leader, Command::from(OpenSession { worker, ttl_ms }))
         .await;
-    assert!(matches!(opened, Ok(Reply::SessionOpened { .. })), "{opened:?}");
+    assert!(
+        matches!(
+            opened,
+            Ok(Reply::Coordinator(CoordinatorReply::SessionOpened { .. }))
+        ),
+        "{opened:?}"
+    );
 }
 
 fn session(image: &Image, name: &str) -> Option<Session> {
@@ -63,19 +74,19 @@ async fn acknowledge(group: &Group, name: &str) {
     };
     let Some(worker) = session.work_as else { return };
     let status = |release, generation| match release {
-        true => Said::Released,
-        false => Said::Held { generation },
+        true => WorkStatus::Released,
+        false => WorkStatus::Held { generation },
     };
     let reports = image.assignments(worker).map(|assignment| WorkReport {
         work: assignment.work,
-        said: status(assignment.release, assignment.generation),
+        status: status(assignment.release, assignment.generation),
     });
     let report = WorkCommand::Report {
         session: session.id,
         epoch: session.epoch,
         reports: reports.collect(),
     };
-    group.propose(leader, Command::Work(report)).await.unwrap();
+    group.propose(leader, Command::from(report)).await.unwrap();
 }
 
 /// Waits until each worker has the wanted number of channels, and acknowledges their assignments meanwhile.
@@ -120,7 +131,7 @@ async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
         session: dying.id,
         epoch: dying.epoch,
     };
-    group.propose(leader, Command::CloseSession(close)).await.unwrap();
+    group.propose(leader, Command::from(close)).await.unwrap();
     wait_for_channels(&group, &[("d2", 6)]).await;
     println!(
         "all channels of a dead worker had another after {:?}",
@@ -131,10 +142,12 @@ async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
     wait_for_channels(&group, &[("d2", 8)]).await;
     let image = group.replica(leader).read(soon()).await.unwrap();
     image.audit().unwrap();
-    assert_eq!(image.free_works(KIND).count(), 0);
-    assert_eq!(image.chores().count(), 0);
+    assert_eq!(image.unassigned_work(KIND).count(), 0);
+    assert_eq!(image.jobs().count(), 0);
     let collection = image.describe_collection("", "d").unwrap().id;
-    let holding = image.holding(Work::DataChannel { collection, shard: 1 }).unwrap();
+    let holding = image
+        .work_state(Work::DataChannel { collection, shard: 1 })
+        .unwrap();
     let metrics = group.replica(leader).metrics_text();
     assert!(holding.holder.is_some() && metrics.contains("quorate_free_works{kind=\"data_channel\"} 0"));
 }

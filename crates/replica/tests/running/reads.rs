@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_replica::machine::Command;
+use quorate_kv::KvCommand;
+use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::{MemoryDisk, Vote};
 use quorate_types::Term;
@@ -14,10 +15,10 @@ use crate::paused;
 
 const LEASE: i64 = 7;
 const TTL_S: u64 = 600;
-const GRANT: Command = Command::GrantKvLease {
+const GRANT: Command = Command::Kv(KvCommand::GrantLease {
     lease: LEASE,
     ttl_s: TTL_S,
-};
+});
 
 fn shortly() -> Instant {
     Instant::now() + Duration::from_millis(200)

@@ -1,8 +1,8 @@
 //! Builds the JSON document that the console displays. Unknown values are null.
 
 use quorate_api::v1;
+use quorate_machine::Image;
 use quorate_replica::NoReport;
-use quorate_replica::machine::Image;
 use serde_json::{Value, json};
 
 use super::collect::ClusterReports;

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use quorate_replica::machine::{Image, Role, RoleCandidate};
+use quorate_coordinator::{ElectedRole, RoleCandidate};
+use quorate_machine::Image;
 use serde_json::{Value, json};
 
 const ROWS_MAX: usize = 50;
@@ -13,7 +14,7 @@ pub(super) fn table(image: &Image, hides_names: bool) -> Value {
     json!({ "total": roles.len(), "rows": rows.collect::<Vec<_>>() })
 }
 
-fn row(role: &Role, hides_names: bool) -> Value {
+fn row(role: &ElectedRole, hides_names: bool) -> Value {
     let visible = |name: &str| (!hides_names && !name.is_empty()).then(|| name.to_owned());
     let name_of = |candidate: Option<&RoleCandidate>| visible(&candidate?.name);
     let holder = role.holder.as_ref().map(|holder| {

@@ -2,8 +2,8 @@
 //! backticks as a command.
 
 use quorate_api::v1;
+use quorate_kv::{KvAlarm, KvAlarmKind};
 use quorate_replica::NoReport;
-use quorate_replica::machine::{KvAlarm, KvAlarmKind};
 use serde_json::{Value, json};
 
 use super::collect::ClusterReports;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_replica::machine::{
-    CollectionId, Image, PageRequest, Session, WorkKind, WorkerKind, WorkerState,
-};
+use quorate_coordinator::{CollectionId, Session, WorkKind, WorkerKind, WorkerState};
+use quorate_machine::Image;
+use quorate_state::PageRequest;
 use serde_json::{Value, json};
 
 /// The limit applies to each kind, so that many workers of one kind do not hide the others.
@@ -62,7 +62,7 @@ pub(super) fn table(image: &Image, suspects: Option<&[u64]>, hides_names: bool) 
         rows.push(row);
     }
     let unassigned = WorkKind::ALL.iter().filter_map(|kind| {
-        let count = image.free_works(*kind).take(UNASSIGNED_MAX).count();
+        let count = image.unassigned_work(*kind).take(UNASSIGNED_MAX).count();
         (count > 0)
             .then(|| json!({ "kind": kind.to_string(), "count": count, "or_more": count == UNASSIGNED_MAX }))
     });

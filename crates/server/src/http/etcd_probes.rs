@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use http::{StatusCode, Uri};
-use quorate_replica::machine::KvAlarmKind;
+use quorate_kv::KvAlarmKind;
 use quorate_replica::{Readiness, Replica};
 use quorate_types::chain;
 use serde_json::json;

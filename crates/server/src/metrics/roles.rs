@@ -1,6 +1,6 @@
 //! Metrics of role elections. A role has series while it has candidates.
 
-use quorate_replica::machine::Image;
+use quorate_machine::Image;
 
 use super::family::{Family, Value};
 

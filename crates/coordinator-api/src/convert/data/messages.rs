@@ -1,7 +1,7 @@
 //! Converts segments and channels to messages.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
+use quorate_coordinator::{
     AssignedRows, Binlog, BinlogFile, BinlogKind, Channel, ChannelState, Checkpoint, Segment, SegmentState,
 };
 

@@ -1,9 +1,10 @@
 //! The reads of the `Data` service.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    CollectionId, Image, PartitionId, Refusal, Segment, SegmentFilter, SegmentId, SegmentState,
+use quorate_coordinator::{
+    CollectionId, CoordinatorRejection, PartitionId, Segment, SegmentFilter, SegmentId, SegmentState,
 };
+use quorate_machine::Rejection;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use crate::convert::proto::{IntoProto, ProtoEnum};
@@ -26,7 +27,7 @@ reads! {
         let collection = CollectionId(self.collection_id);
         let find = |segment| {
             let found = image.segment(collection, segment).map(Segment::into_proto);
-            found.ok_or(Refusal::SegmentNotFound { collection, segment })
+            found.ok_or(Rejection::Coordinator(CoordinatorRejection::SegmentNotFound { collection, segment }))
         };
         let ids = self.segment_ids.iter().copied().map(SegmentId);
         respond { segments: ids.map(find).collect::<Result<_, _>>()? }

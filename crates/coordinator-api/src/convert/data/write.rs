@@ -1,11 +1,12 @@
 //! The writes of the `Data` service.
 
 use quorate_api::v1;
-use quorate_replica::machine::{
-    Binlog, BinlogFile, BinlogKind, CollectionId, Command, CompactedSegment, CompleteCompaction, DataCommand,
-    DataReply, LeaseId, MovedCheckpoint, PartitionId, Reply, SaveBinlogPaths, SavedSegment, SegmentId,
+use quorate_coordinator::{
+    Binlog, BinlogFile, BinlogKind, CollectionId, CompactedSegment, CompleteCompaction, CoordinatorReply,
+    DataCommand, DataReply, LeaseId, MovedCheckpoint, PartitionId, SaveBinlogPaths, SavedSegment, SegmentId,
     SegmentState, WantedRows,
 };
+use quorate_machine::{Command, Reply};
 use quorate_types::Epoch;
 use quorate_types::limits::{
     ASSIGNMENTS_PER_REQUEST_MAX, CHANNELS_PER_REQUEST_MAX, MESSAGE_ID_BYTES_MAX, SEGMENTS_PER_COMMAND_MAX,
@@ -18,22 +19,22 @@ use crate::convert::{Malformed, count, list, size};
 writes! {
     self;
 
-    AssignSegmentRequest -> AssignSegmentResponse as Command::Data(DataCommand::AssignSegment {
+    AssignSegmentRequest -> AssignSegmentResponse as Command::from(DataCommand::AssignSegment {
         wanted: list("wanted", self.wanted, ASSIGNMENTS_PER_REQUEST_MAX, wanted_rows)?,
-    }), Reply::Data(DataReply::Assigned { until, rows }) => {
+    }), Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned { until, rows })) => {
         assigned: rows.into_proto(),
         until_ms: until.0,
     };
 
-    FlushRequest -> FlushResponse as Command::Data(DataCommand::Flush {
+    FlushRequest -> FlushResponse as Command::from(DataCommand::Flush {
         collection: CollectionId(self.collection_id),
         segments: segment_ids(self.segment_ids)?,
-    }), Reply::Data(DataReply::Flushing { until }) => { until_segment_id: until.0 };
+    }), Reply::Coordinator(CoordinatorReply::Data(DataReply::Flushing { until })) => { until_segment_id: until.0 };
 
-    FlushAllRequest -> FlushAllResponse as Command::Data(DataCommand::FlushAll),
-        Reply::Data(DataReply::Flushing { until }) => { until_segment_id: until.0 };
+    FlushAllRequest -> FlushAllResponse as Command::from(DataCommand::FlushAll),
+        Reply::Coordinator(CoordinatorReply::Data(DataReply::Flushing { until })) => { until_segment_id: until.0 };
 
-    SaveBinlogPathsRequest -> SaveBinlogPathsResponse as Command::Data(DataCommand::SaveBinlogPaths(
+    SaveBinlogPathsRequest -> SaveBinlogPathsResponse as Command::from(DataCommand::SaveBinlogPaths(
         SaveBinlogPaths {
             session: LeaseId(self.session_id),
             epoch: Epoch(self.epoch),
@@ -41,17 +42,17 @@ writes! {
             shard: self.shard,
             segments: list("segments", self.segments, SEGMENTS_PER_COMMAND_MAX, saved_segment)?,
         },
-    )), Reply::Data(DataReply::Saved { gone }) => { gone_segment_ids: gone.into_proto() };
+    )), Reply::Coordinator(CoordinatorReply::Data(DataReply::Saved { gone })) => { gone_segment_ids: gone.into_proto() };
 
-    UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse as Command::Data(
+    UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse as Command::from(
         DataCommand::UpdateChannelCheckpoint {
             session: LeaseId(self.session_id),
             epoch: Epoch(self.epoch),
             channels: list("channels", self.channels, CHANNELS_PER_REQUEST_MAX, moved_checkpoint)?,
         },
-    ), Reply::Data(DataReply::Moved { stale }) => { stale };
+    ), Reply::Coordinator(CoordinatorReply::Data(DataReply::Moved { stale })) => { stale };
 
-    CompleteCompactionRequest -> CompleteCompactionResponse as Command::Data(DataCommand::CompleteCompaction(
+    CompleteCompactionRequest -> CompleteCompactionResponse as Command::from(DataCommand::CompleteCompaction(
         CompleteCompaction {
             collection: CollectionId(self.collection_id),
             inputs: list("inputs", self.inputs, SEGMENTS_PER_COMMAND_MAX, |input| {
@@ -59,12 +60,12 @@ writes! {
             })?,
             outputs: list("outputs", self.outputs, SEGMENTS_PER_COMMAND_MAX, compacted_segment)?,
         },
-    )), Reply::Data(DataReply::Compacted) => {};
+    )), Reply::Coordinator(CoordinatorReply::Data(DataReply::Compacted)) => {};
 
-    DropSegmentsRequest -> DropSegmentsResponse as Command::Data(DataCommand::DropSegments {
+    DropSegmentsRequest -> DropSegmentsResponse as Command::from(DataCommand::DropSegments {
         collection: CollectionId(self.collection_id),
         segments: segment_ids(self.segment_ids)?,
-    }), Reply::Data(DataReply::Dropped { count }) => { dropped: count };
+    }), Reply::Coordinator(CoordinatorReply::Data(DataReply::Dropped { count })) => { dropped: count };
 }
 
 fn wanted_rows(wanted: v1::WantedRows) -> Result<WantedRows, Malformed> {

@@ -1,6 +1,6 @@
 //! Explanations of segments and their indexes.
 
-use quorate_machine::{
+use quorate_coordinator::{
     AllocId, Binlog, BinlogKind, CollectionId, CompactedSegment, CompleteCompaction, CreatePartition,
     DEFAULT_PARTITION, DataCommand, IndexId, QueryReplicaId, ReleaseCollection, SegmentId, SegmentState,
 };
@@ -26,7 +26,7 @@ fn segment_explanation(world: &World, segment: SegmentId) -> String {
 }
 
 fn release(world: &mut World, partitions: &[&str]) {
-    world.apply(&Command::Query(QueryCommand::Release(ReleaseCollection {
+    world.apply(&Command::from(QueryCommand::Release(ReleaseCollection {
         collection: "a".to_owned(),
         partitions: partitions.iter().map(|name| (*name).to_owned()).collect(),
         ..ReleaseCollection::default()
@@ -70,7 +70,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
     );
     check(
         &|world| {
-            world.apply(&Command::CreatePartition(CreatePartition {
+            world.apply(&Command::from(CreatePartition {
                 collection: "a".to_owned(),
                 name: "p".to_owned(),
                 ..CreatePartition::default()
@@ -122,7 +122,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
     check(
         &|world| {
             let segments = vec![segment];
-            world.apply(&Command::Data(DataCommand::DropSegments { collection, segments }));
+            world.apply(&Command::from(DataCommand::DropSegments { collection, segments }));
         },
         "Absent: The segment was dropped, so it is no longer served.",
     );
@@ -159,7 +159,7 @@ fn the_input_and_output_of_a_compaction_are_explained() {
     let input = world.flush(collection, 5_000);
     world.settle();
     let read = world.image().segment(collection, input).expect("it is there");
-    world.apply(&Command::AllocId(AllocId { count: 1 }));
+    world.apply(&Command::from(AllocId { count: 1 }));
     let output = SegmentId(world.image().last_id());
     let binlog = Binlog {
         id: 2,
@@ -167,7 +167,7 @@ fn the_input_and_output_of_a_compaction_are_explained() {
         rows: 5_000,
         files: Vec::new(),
     };
-    world.apply(&Command::Data(DataCommand::CompleteCompaction(
+    world.apply(&Command::from(DataCommand::CompleteCompaction(
         CompleteCompaction {
             collection,
             inputs: vec![(input, read.version)],

@@ -2,7 +2,7 @@
 //! object.
 
 use quorate_api::v1;
-use quorate_replica::machine::CollectionId;
+use quorate_coordinator::CollectionId;
 
 use super::n;
 use crate::cluster::{Cluster, collection, database, until};

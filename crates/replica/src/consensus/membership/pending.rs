@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_machine::PendingMember;
+use quorate_kv::PendingMember;
 use quorate_types::{Member, NodeId};
 
 use super::plan::{self, Step, View};
@@ -92,7 +92,7 @@ fn started(view: &View, pending: &PendingMember) -> Option<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::NewMember;
+    use quorate_kv::NewMember;
     use quorate_types::MemberName;
 
     use super::*;

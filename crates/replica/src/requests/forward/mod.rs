@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_host::{Clock, entropy};
-use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
+use quorate_machine::{Command, Image, Outcome, Rejection, RequestId};
 use quorate_store::Store;
 use quorate_types::{ClientId, Index, Member, NodeId};
 use tokio::sync::{Mutex, watch};
@@ -305,7 +305,7 @@ impl Forwarder {
                     self.request_ids.registered(client);
                 }
                 Next::Respond {
-                    outcome: Some(Err(Refusal::ClientLimit)),
+                    outcome: Some(Err(Rejection::ClientLimit)),
                     ..
                 } => return Err(Unavailable::Overloaded { what: "clients" }),
                 // Only the registration's outcome is unknown. The write itself was not executed.
@@ -332,7 +332,7 @@ impl Forwarder {
             () = tokio::time::sleep_until(deadline) => return Err(Unavailable::OutcomeUnknown),
             () = self.stop.cancelled() => return Err(Unavailable::OutcomeUnknown),
         }
-        let outcome = outcome.or_else(|| self.applied_state.image().remembered(client, sequence));
+        let outcome = outcome.or_else(|| self.applied_state.image().cached_result(client, sequence));
         // The result is missing only if the client was evicted while the write was in flight.
         outcome.ok_or(Unavailable::OutcomeUnknown)
     }

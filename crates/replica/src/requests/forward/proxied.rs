@@ -1,7 +1,7 @@
 //! Forwards a write under a request id that a proxy chose, so that the proxy can resend it through another
 //! replica.
 
-use quorate_machine::{Command, Outcome, Refusal, RequestId};
+use quorate_machine::{Command, Outcome, Rejection, RequestId};
 use tokio::time::Instant;
 
 use super::Forwarder;
@@ -9,7 +9,7 @@ use super::retry::Next;
 use crate::base::unavailable::Unavailable;
 
 impl Forwarder {
-    /// See [`crate::Replica::propose_proxied`]. The outcome is [`Refusal::ClientUnknown`] if the id can no
+    /// See [`crate::Replica::propose_proxied`]. The outcome is [`Rejection::ClientUnknown`] if the id can no
     /// longer be used.
     pub(crate) async fn propose_proxied(
         &self,
@@ -31,7 +31,7 @@ impl Forwarder {
                 }
                 Next::GiveUp(why) => return Err(why),
                 Next::NewRequestId | Next::Retry if is_registered => {
-                    return Ok(Err(Refusal::ClientUnknown { client }));
+                    return Ok(Err(Rejection::ClientUnknown { client }));
                 }
                 Next::NewRequestId | Next::Retry => is_registered = true,
             }

@@ -4,7 +4,7 @@
 //! if the state machine does not know the id's client and no earlier attempt can have been executed.
 //! Otherwise the outcome is unknown.
 
-use quorate_machine::{Outcome, Refusal, RequestId};
+use quorate_machine::{Outcome, Rejection, RequestId};
 use quorate_types::Index;
 
 use crate::base::unavailable::Unavailable;
@@ -71,18 +71,19 @@ enum IdRejection {
     CacheFull,
 }
 
-fn id_rejection(rejection: &Refusal, request: &RequestId) -> IdRejection {
+fn id_rejection(rejection: &Rejection, request: &RequestId) -> IdRejection {
     match rejection {
         // If it names another client, the rejection comes from the command itself.
-        Refusal::ClientUnknown { client } if *client == request.client => IdRejection::Evicted,
-        Refusal::RequestForgotten { .. } => IdRejection::Evicted,
-        Refusal::ClientAnswersLimit => IdRejection::CacheFull,
+        Rejection::ClientUnknown { client } if *client == request.client => IdRejection::Evicted,
+        Rejection::RequestBelowFloor { .. } => IdRejection::Evicted,
+        Rejection::ClientResultsLimit => IdRejection::CacheFull,
         _ => IdRejection::Unrelated,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_coordinator::{CoordinatorRejection, CoordinatorReply};
     use quorate_machine::Reply;
     use quorate_types::{ClientId, Term};
 
@@ -110,16 +111,21 @@ mod tests {
 
     #[test]
     fn each_result_leads_to_the_right_next_step() {
-        let accepted = || Ok(Reply::IdsAllocated { first: 1, count: 1 });
-        let rejected = || Err(Refusal::DatabaseLimit);
+        let accepted = || {
+            Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated {
+                first: 1,
+                count: 1,
+            }))
+        };
+        let rejected = || Err(Rejection::Coordinator(CoordinatorRejection::DatabaseLimit));
         let evicted = || {
-            Err(Refusal::ClientUnknown {
+            Err(Rejection::ClientUnknown {
                 client: REQUEST.client,
             })
         };
-        let other = || Err(Refusal::ClientUnknown { client: ClientId(9) });
+        let other = || Err(Rejection::ClientUnknown { client: ClientId(9) });
         let forgotten = || {
-            Err(Refusal::RequestForgotten {
+            Err(Rejection::RequestBelowFloor {
                 sequence: 5,
                 floor: 6,
             })
@@ -170,7 +176,7 @@ mod tests {
             ),
             (
                 "the result cache is full",
-                applied(Err(Refusal::ClientAnswersLimit)),
+                applied(Err(Rejection::ClientResultsLimit)),
                 (Next::Retry, false),
                 Next::Retry,
             ),
@@ -228,10 +234,10 @@ mod tests {
     #[test]
     fn without_a_request_id_every_rejection_is_returned() {
         for rejection in [
-            Refusal::ClientUnknown {
+            Rejection::ClientUnknown {
                 client: REQUEST.client,
             },
-            Refusal::ClientAnswersLimit,
+            Rejection::ClientResultsLimit,
         ] {
             let next = next_step(applied(Err(rejection.clone())), None, &mut false);
             assert_eq!(next, respond(Err(rejection)));

@@ -8,7 +8,8 @@ mod rule;
 use std::future::Future;
 use std::time::Duration;
 
-use quorate_machine::{Command, Refusal};
+use quorate_kv::{KvCommand, KvRejection};
+use quorate_machine::{Command, Rejection};
 use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -78,7 +79,7 @@ impl History for ReplicaHistory {
     }
 
     async fn compact(&self, revision: Revision) -> bool {
-        let command = Command::CompactKv { revision: revision.0 };
+        let command = Command::Kv(KvCommand::Compact { revision: revision.0 });
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         match self.proposer.propose(&command, None, deadline).await {
             Ok(result) => match result.outcome {
@@ -86,7 +87,7 @@ impl History for ReplicaHistory {
                     tracing::info!(revision = revision.0, "compacted the etcd key history");
                     true
                 }
-                Err(Refusal::KvCompacted { .. }) => true,
+                Err(Rejection::Kv(KvRejection::Compacted { .. })) => true,
                 Err(rejection) => {
                     tracing::debug!(refusal = %rejection, revision = revision.0, "could not compact the etcd key history");
                     false

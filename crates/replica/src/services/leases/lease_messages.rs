@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_machine::{KvGrant, LeaseId};
+use quorate_coordinator::LeaseId;
+use quorate_kv::KvGrant;
 use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::Status;

@@ -17,8 +17,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_coordinator::{CoordinatorCommand, Lease, LeaseId, Resource, ResourceChange};
 use quorate_host::entropy;
-use quorate_machine::{Command, Image, KvGrant, KvLease, KvLeaseNews, KvLeases, Lease, LeaseId, Resource};
+use quorate_kv::{KvCommand, KvGrant, KvLease, KvLeaseEvent, KvLeases};
+use quorate_machine::{Command, Image};
 use quorate_types::limits::SESSION_RESUME_DELAY_MS_MAX;
 use quorate_types::{NodeId, Revision, Term};
 use tokio::sync::Notify;
@@ -105,10 +107,10 @@ impl Running {
         if leases.revision() <= self.known.revision() {
             return;
         }
-        for change in leases.news(&self.known) {
+        for change in leases.events_since(&self.known) {
             match change {
-                KvLeaseNews::Granted(lease) => self.timers.start(Leased::Kv(lease.grant), ttl(lease), now),
-                KvLeaseNews::Ended(grant) => {
+                KvLeaseEvent::Granted(lease) => self.timers.start(Leased::Kv(lease.grant), ttl(lease), now),
+                KvLeaseEvent::Ended(grant) => {
                     self.timers.stop(Leased::Kv(grant));
                     if let Some(guard) = &mut self.guard {
                         guard.on_lease_ended(grant);
@@ -469,7 +471,7 @@ pub(crate) async fn run(
     }
 }
 
-fn follow(context: &JobContext, lessor: &Lessor, changes: &[quorate_machine::Change]) {
+fn follow(context: &JobContext, lessor: &Lessor, changes: &[quorate_state::Change]) {
     for change in changes {
         match (change.resource_before(), change.resource_after()) {
             (None, Some(Resource::Session(session))) => {
@@ -502,7 +504,13 @@ async fn expire(context: &JobContext, lessor: &Lessor) {
     }
     if !sessions.is_empty() {
         let leases: Vec<_> = sessions.iter().copied().map(Leased::Session).collect();
-        propose(context, lessor, Command::ExpireLeases { ids: sessions }, &leases).await;
+        propose(
+            context,
+            lessor,
+            Command::Coordinator(CoordinatorCommand::ExpireLeases { ids: sessions }),
+            &leases,
+        )
+        .await;
     }
     if !grants.is_empty() {
         let leases: Vec<_> = grants.iter().copied().map(Leased::Kv).collect();
@@ -510,7 +518,14 @@ async fn expire(context: &JobContext, lessor: &Lessor) {
         let image = context.applied_state.image();
         let keys = |lease: &KvGrant| image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count();
         let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
-        if propose(context, lessor, Command::ExpireKvLeases { grants }, &leases).await {
+        if propose(
+            context,
+            lessor,
+            Command::Kv(KvCommand::ExpireLeases { grants }),
+            &leases,
+        )
+        .await
+        {
             for (lease, keys) in &orphans {
                 tracing::info!(
                     lease,

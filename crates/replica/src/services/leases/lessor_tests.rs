@@ -1,6 +1,7 @@
 //! When the lessor expires leases, on a paused clock.
 
-use quorate_machine::{Machine, OpenSession, Worker, WorkerKind};
+use quorate_coordinator::{OpenSession, Worker, WorkerKind};
+use quorate_machine::Machine;
 use quorate_types::Index;
 use quorate_types::limits::SESSION_TTL_MS_MIN;
 use tokio::time::advance;
@@ -10,7 +11,7 @@ use super::*;
 fn with_sessions(count: u64) -> Image {
     let mut machine = Machine::genesis();
     for number in 0..count {
-        let open = Command::OpenSession(OpenSession {
+        let open = Command::from(OpenSession {
             worker: Worker {
                 kind: WorkerKind::Proxy,
                 name: format!("w{number}"),
@@ -44,10 +45,10 @@ async fn the_lease_policy_neither_shortens_nor_extends_a_fenced_lease() {
             let lessor = Lessor::new(Some(Duration::from_secs(1)), OrphanCounters::default());
             lessor.start_term(Term(1), &machine.image());
             let ttl_s = TTL.as_secs();
-            let level = quorate_machine::FEATURE_LEVEL_MAX;
+            let level = quorate_state::feature::FEATURE_LEVEL_MAX;
             let commands = [
                 Command::RaiseFeatureLevel { level },
-                Command::GrantKvLease { lease, ttl_s },
+                Command::Kv(KvCommand::GrantLease { lease, ttl_s }),
             ];
             for (index, command) in (0..).zip(commands) {
                 let applied = machine.apply(Index(index), &command.encode(1, None));

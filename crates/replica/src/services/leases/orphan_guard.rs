@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorate_machine::KvGrant;
+use quorate_kv::KvGrant;
 use tokio::time::Instant;
 
 use super::orphans::{Break, Orphans, Spared};

@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_machine::KvGrant;
+use quorate_kv::KvGrant;
 
 /// A program that has moved to another connection closes the old one within this.
 const MOVED_WITHIN: Duration = Duration::from_secs(2);

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::{Command, LeaseId, OpenSession, Refusal, Reply, Worker};
+use quorate_coordinator::{CoordinatorRejection, CoordinatorReply, LeaseId, OpenSession, Worker};
+use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::Epoch;
 use tokio::time::Instant;
 
@@ -47,12 +48,12 @@ impl Sessions {
         worker: Worker,
         ttl_ms: u64,
         deadline: Instant,
-    ) -> Result<Result<Grant, Refusal>, Unavailable> {
-        let command = Command::OpenSession(OpenSession { worker, ttl_ms });
+    ) -> Result<Result<Grant, Rejection>, Unavailable> {
+        let command = Command::from(OpenSession { worker, ttl_ms });
         let result = self.proposer.propose(&command, None, deadline).await?;
         let resume_within = resume_within(self.applied_state.image().counts().sessions);
         Ok(result.outcome.map(|reply| match reply {
-            Reply::SessionOpened { session, epoch, .. } => Grant {
+            Reply::Coordinator(CoordinatorReply::SessionOpened { session, epoch, .. }) => Grant {
                 session,
                 epoch,
                 ttl: Duration::from_millis(ttl_ms),
@@ -69,13 +70,16 @@ impl Sessions {
         session: LeaseId,
         epoch: Epoch,
         deadline: Instant,
-    ) -> Result<Result<Grant, Refusal>, Unavailable> {
+    ) -> Result<Result<Grant, Rejection>, Unavailable> {
         let arrived = Instant::now();
         self.barrier.pass(deadline).await?;
         // The image is as new as the barrier, so a session that is not in it has ended.
         let image = self.applied_state.image();
         if !image.session_is_live(session, epoch) {
-            return Ok(Err(Refusal::SessionFenced { session, epoch }));
+            return Ok(Err(Rejection::Coordinator(CoordinatorRejection::SessionFenced {
+                session,
+                epoch,
+            })));
         }
         match self.leases.renew(session, arrived) {
             Some(ttl) => Ok(Ok(Grant {
@@ -108,8 +112,8 @@ impl Sessions {
         session: LeaseId,
         epoch: Epoch,
         deadline: Instant,
-    ) -> Result<Result<(), Refusal>, Unavailable> {
-        let command = Command::CloseSession(quorate_machine::CloseSession { session, epoch });
+    ) -> Result<Result<(), Rejection>, Unavailable> {
+        let command = Command::from(quorate_coordinator::CloseSession { session, epoch });
         let result = self.proposer.propose(&command, None, deadline).await?;
         Ok(result.outcome.map(|_| ()))
     }

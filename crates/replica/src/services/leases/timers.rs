@@ -9,7 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_machine::{KvGrant, LeaseId};
+use quorate_coordinator::LeaseId;
+use quorate_kv::KvGrant;
 use quorate_types::NodeId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_machine::{AllocId, Command, Image, Reply};
+use quorate_coordinator::{AllocId, CoordinatorReply};
+use quorate_kv::KvCommand;
+use quorate_machine::{Command, Image, Reply};
 use quorate_types::{BootId, Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -204,7 +206,7 @@ impl MemberManagerTask {
     }
 
     async fn remove_pending(&self, node: NodeId) -> Result<(), MemberError> {
-        let command = Command::RemovePendingMember { node };
+        let command = Command::Kv(KvCommand::RemovePendingMember { node });
         match self
             .proposer
             .propose(&command, None, Instant::now() + CHANGE_TIMEOUT)
@@ -331,10 +333,11 @@ impl MemberManagerTask {
             let deadline = Instant::now() + CHANGE_TIMEOUT;
             let result = self
                 .proposer
-                .propose(&Command::AllocId(AllocId { count }), None, deadline)
+                .propose(&Command::from(AllocId { count }), None, deadline)
                 .await;
             // An id that was allocated and not used is lost, which harms nothing.
-            let Ok(Ok(Reply::IdsAllocated { first, count: given })) = result.map(|result| result.outcome)
+            let Ok(Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: given }))) =
+                result.map(|result| result.outcome)
             else {
                 return Err(MemberError::NotLeader);
             };

@@ -14,8 +14,9 @@ mod time;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_coordinator::{CoordinatorCommand, CoordinatorReply};
 use quorate_host::Clock;
-use quorate_machine::{Command, Image, Refusal, Reply};
+use quorate_machine::{Command, Image, Rejection, Reply};
 use quorate_types::{Term, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,8 +27,9 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::requests::read_index::barrier::ReadBarrier;
 use allocator::{Allocator, Need};
-pub use time::ClockApart;
 use time::Clocks;
+
+pub use time::ClockApart;
 
 /// How long the leader waits for one reservation.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +45,7 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(1);
 pub enum NoTimestamps {
     /// The cluster rejected the reservation.
     #[error(transparent)]
-    Refused(Refusal),
+    Refused(Rejection),
     /// The leader's clock cannot be right.
     #[error(transparent)]
     Clock(ClockApart),
@@ -56,7 +58,7 @@ pub(crate) struct TimestampOracle {
     /// Signalled when the allocator needs more reserved time.
     low: Notify,
     /// Wakes waiting requests. Holds the rejection, if the last reservation was rejected.
-    updates: watch::Sender<Option<Refusal>>,
+    updates: watch::Sender<Option<Rejection>>,
 }
 
 struct Reservations {
@@ -150,9 +152,9 @@ impl TimestampOracle {
     }
 
     /// Applies the outcome of a reservation, and returns the pause before the next one.
-    fn on_outcome(&self, outcome: Result<Reply, Refusal>) -> Duration {
+    fn on_outcome(&self, outcome: Result<Reply, Rejection>) -> Duration {
         match outcome {
-            Ok(Reply::TimestampsReserved { from_ms, until_ms }) => {
+            Ok(Reply::Coordinator(CoordinatorReply::TimestampsReserved { from_ms, until_ms })) => {
                 self.with_allocator(|allocator, _| allocator.reserved(from_ms, until_ms));
                 self.updates.send_replace(None);
                 Duration::ZERO
@@ -185,10 +187,10 @@ pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: 
                 Need::Reserve(until_ms) => {
                     quorate_types::sabotage!(WindowNotCommitted => {
                         let from_ms = context.applied_state.image().timestamp_bound_ms();
-                        oracle.on_outcome(Ok(Reply::TimestampsReserved { from_ms, until_ms }));
+                        oracle.on_outcome(Ok(Reply::Coordinator(CoordinatorReply::TimestampsReserved { from_ms, until_ms })));
                         continue;
                     });
-                    let command = Command::ReserveTimestamps { until_ms };
+                    let command = Command::Coordinator(CoordinatorCommand::ReserveTimestamps { until_ms });
                     let deadline = Instant::now() + PROPOSE_TIMEOUT;
                     match context.proposer.propose(&command, None, deadline).await {
                         Ok(result) => oracle.on_outcome(result.outcome),

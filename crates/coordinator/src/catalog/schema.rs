@@ -1,0 +1,326 @@
+//! Schemas of collections.
+//!
+//! As in Milvus (`createCollectionTask.PreExecute` in `internal/proxy/task.go`, `internal/proxy/util.go`,
+//! `checkFieldSchema` in `internal/rootcoord/util.go`), a schema has exactly one primary key, which is an
+//! int64 or a varchar, one to four vectors, and at most one partition key. Only some fields can be nullable
+//! or have a default value. Vectors cannot be null, as in 2.5 and 2.6.0; later releases allow it. Parameters
+//! that do not apply to a field's type are rejected, whereas Milvus ignores most of them.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use quorate_state::{codes, truncated};
+use quorate_types::limits::{
+    ARRAY_CAPACITY_MAX, BINARY_DIMENSION_MAX, DESCRIPTION_BYTES_MAX, DIMENSION_MAX, DIMENSION_MIN,
+    FIELD_ID_FIRST, FIELDS_MAX, VARCHAR_BYTES_MAX, VECTOR_FIELDS_MAX,
+};
+
+use super::name;
+use super::properties::{self, Properties};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::rejection::catalog::{NameKind, SchemaRule};
+
+codes! {
+    /// The type of a field. The numbers are Milvus'.
+    DataType {
+        Bool = 1 => "bool",
+        Int8 = 2 => "int8",
+        Int16 = 3 => "int16",
+        Int32 = 4 => "int32",
+        Int64 = 5 => "int64",
+        Float = 10 => "float",
+        Double = 11 => "double",
+        VarChar = 21 => "varchar",
+        Array = 22 => "array",
+        Json = 23 => "json",
+        BinaryVector = 100 => "binary_vector",
+        FloatVector = 101 => "float_vector",
+        Float16Vector = 102 => "float16_vector",
+        BFloat16Vector = 103 => "bfloat16_vector",
+        SparseFloatVector = 104 => "sparse_float_vector",
+        Int8Vector = 105 => "int8_vector",
+    }
+}
+
+impl DataType {
+    /// Whether it is a vector of any kind.
+    #[must_use]
+    pub fn is_vector(self) -> bool {
+        self.number() >= Self::BinaryVector.number()
+    }
+
+    /// Whether it can be the element type of an array.
+    #[must_use]
+    pub fn is_element(self) -> bool {
+        self.number() <= Self::VarChar.number()
+    }
+}
+
+/// A field's default value.
+#[derive(Debug, Clone, PartialEq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum DefaultValue {
+    Bool(bool),
+    /// The default of an integer field of any width.
+    Int(i64),
+    Float(f32),
+    Double(f64),
+    String(String),
+}
+
+/// A field of a schema.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Field {
+    /// Assigned by the state machine, from 100 upwards in schema order; 0 in a command.
+    pub id: u64,
+    /// The name, which is unique in the schema.
+    pub name: String,
+    /// A free-form description.
+    pub description: String,
+    /// The type.
+    pub data_type: DataType,
+    /// The element type of an array.
+    pub element_type: Option<DataType>,
+    /// Whether this is the primary key.
+    pub primary_key: bool,
+    /// Whether the system generates the primary key's values.
+    pub auto_id: bool,
+    /// Whether this field decides the partition of an entity.
+    pub partition_key: bool,
+    /// Whether the value may be missing.
+    pub nullable: bool,
+    /// The value to use when it is missing.
+    pub default_value: Option<DefaultValue>,
+    /// The dimension of a vector that is not sparse; otherwise 0.
+    pub dimension: u32,
+    /// The maximum bytes of a varchar, or of each varchar in an array; otherwise 0.
+    pub max_length: u32,
+    /// The maximum number of elements of an array; otherwise 0.
+    pub max_capacity: u32,
+    /// User-defined properties.
+    pub properties: Properties,
+}
+
+impl Field {
+    /// A field with a name and a type, and nothing else set.
+    #[must_use]
+    pub fn new(name: impl Into<String>, data_type: DataType) -> Self {
+        Self {
+            id: 0,
+            name: name.into(),
+            description: String::new(),
+            data_type,
+            element_type: None,
+            primary_key: false,
+            auto_id: false,
+            partition_key: false,
+            nullable: false,
+            default_value: None,
+            dimension: 0,
+            max_length: 0,
+            max_capacity: 0,
+            properties: Properties::new(),
+        }
+    }
+}
+
+/// The fields of a collection.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Schema {
+    /// The fields, in declaration order.
+    pub fields: Vec<Field>,
+    /// Whether entities may have fields that are not declared here.
+    pub dynamic_fields: bool,
+}
+
+impl Schema {
+    /// Whether a field is the partition key.
+    #[must_use]
+    pub fn has_partition_key(&self) -> bool {
+        self.fields.iter().any(|field| field.partition_key)
+    }
+
+    /// Returns a copy with field ids assigned in order.
+    pub(crate) fn numbered(&self) -> Self {
+        let mut schema = self.clone();
+        for (id, field) in (FIELD_ID_FIRST..).zip(&mut schema.fields) {
+            field.id = id;
+        }
+        schema
+    }
+
+    /// Validates the schema. A rejection names the first field that breaks a rule.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        let fields = &self.fields;
+        if fields.is_empty() {
+            return Err(schema_error(SchemaRule::NoFields));
+        }
+        if fields.len() > FIELDS_MAX {
+            return Err(schema_error(SchemaRule::TooManyFields));
+        }
+        match fields.iter().filter(|field| field.data_type.is_vector()).count() {
+            0 => return Err(schema_error(SchemaRule::NoVector)),
+            vectors if vectors > VECTOR_FIELDS_MAX => return Err(schema_error(SchemaRule::TooManyVectors)),
+            _ => {}
+        }
+        let mut names = BTreeSet::new();
+        for field in fields {
+            name::check(NameKind::Field, &field.name)?;
+            if !names.insert(&field.name) {
+                return Err(field_error(field, SchemaRule::DuplicateName));
+            }
+        }
+        self.check_keys()?;
+        for field in fields {
+            if let Some(rule) = field.broken_rule() {
+                return Err(field_error(field, rule));
+            }
+            properties::check(&format!("schema.{}.properties", field.name), &field.properties)?;
+        }
+        Ok(())
+    }
+
+    fn check_keys(&self) -> Result<(), Rejection> {
+        let mut primary_keys = self.fields.iter().filter(|field| field.primary_key);
+        let Some(primary) = primary_keys.next() else {
+            return Err(schema_error(SchemaRule::NoPrimaryKey));
+        };
+        if let Some(second) = primary_keys.next() {
+            return Err(field_error(second, SchemaRule::SecondPrimaryKey));
+        }
+        if !is_key(primary.data_type) {
+            return Err(field_error(primary, SchemaRule::PrimaryKeyType));
+        }
+        if primary.nullable {
+            return Err(field_error(primary, SchemaRule::PrimaryKeyNullable));
+        }
+        if primary.default_value.is_some() {
+            return Err(field_error(primary, SchemaRule::PrimaryKeyDefault));
+        }
+        if let Some(field) = self
+            .fields
+            .iter()
+            .find(|field| field.auto_id && !field.primary_key)
+        {
+            return Err(field_error(field, SchemaRule::AutoIdNotPrimary));
+        }
+
+        let mut partition_keys = self.fields.iter().filter(|field| field.partition_key);
+        let Some(partition) = partition_keys.next() else {
+            return Ok(());
+        };
+        if let Some(second) = partition_keys.next() {
+            return Err(field_error(second, SchemaRule::SecondPartitionKey));
+        }
+        if partition.primary_key {
+            return Err(field_error(partition, SchemaRule::PartitionKeyPrimary));
+        }
+        if partition.nullable {
+            return Err(field_error(partition, SchemaRule::PartitionKeyNullable));
+        }
+        if !is_key(partition.data_type) {
+            return Err(field_error(partition, SchemaRule::PartitionKeyType));
+        }
+        Ok(())
+    }
+}
+
+fn is_key(data_type: DataType) -> bool {
+    matches!(data_type, DataType::Int64 | DataType::VarChar)
+}
+
+fn schema_error(rule: SchemaRule) -> Rejection {
+    Rejection::InvalidSchema {
+        field: String::new(),
+        rule,
+    }
+}
+
+fn field_error(field: &Field, rule: SchemaRule) -> Rejection {
+    Rejection::InvalidSchema {
+        field: truncated(&field.name),
+        rule,
+    }
+}
+
+impl Field {
+    /// The first rule that the field breaks on its own.
+    fn broken_rule(&self) -> Option<SchemaRule> {
+        if self.description.len() > DESCRIPTION_BYTES_MAX {
+            return Some(SchemaRule::DescriptionTooLong);
+        }
+        if self.nullable && self.data_type.is_vector() {
+            return Some(SchemaRule::VectorNullable);
+        }
+        self.broken_element_rule()
+            .or_else(|| self.broken_dimension_rule())
+            .or_else(|| self.broken_length_rule())
+            .or_else(|| self.broken_default_rule())
+    }
+
+    fn broken_element_rule(&self) -> Option<SchemaRule> {
+        let array = self.data_type == DataType::Array;
+        match self.element_type {
+            None if array => return Some(SchemaRule::ElementType),
+            Some(_) if !array => return Some(SchemaRule::ElementTypeStray),
+            Some(element) if !element.is_element() => return Some(SchemaRule::ElementType),
+            _ => {}
+        }
+        match (array, self.max_capacity) {
+            (true, 1..=ARRAY_CAPACITY_MAX) | (false, 0) => None,
+            (true, _) => Some(SchemaRule::MaxCapacity),
+            (false, _) => Some(SchemaRule::MaxCapacityStray),
+        }
+    }
+
+    fn broken_dimension_rule(&self) -> Option<SchemaRule> {
+        match (self.data_type, self.dimension) {
+            (DataType::BinaryVector, dimension) => {
+                let fits = (DIMENSION_MIN..=BINARY_DIMENSION_MAX).contains(&dimension)
+                    && dimension.is_multiple_of(8);
+                (!fits).then_some(SchemaRule::BinaryDimension)
+            }
+            (DataType::SparseFloatVector, 0) => None,
+            (data_type, dimension) if data_type.is_vector() && data_type != DataType::SparseFloatVector => {
+                let fits = (DIMENSION_MIN..=DIMENSION_MAX).contains(&dimension);
+                (!fits).then_some(SchemaRule::Dimension)
+            }
+            (_, 0) => None,
+            _ => Some(SchemaRule::DimensionStray),
+        }
+    }
+
+    fn broken_length_rule(&self) -> Option<SchemaRule> {
+        let text = self.data_type == DataType::VarChar || self.element_type == Some(DataType::VarChar);
+        match (text, self.max_length) {
+            (true, 1..=VARCHAR_BYTES_MAX) | (false, 0) => None,
+            (true, _) => Some(SchemaRule::MaxLength),
+            (false, _) => Some(SchemaRule::MaxLengthStray),
+        }
+    }
+
+    fn broken_default_rule(&self) -> Option<SchemaRule> {
+        let value = self.default_value.as_ref()?;
+        let fits = |fits: bool| (!fits).then_some(SchemaRule::DefaultRange);
+        match (self.data_type, value) {
+            (DataType::Array | DataType::Json, _) => Some(SchemaRule::DefaultNotAllowed),
+            (data_type, _) if data_type.is_vector() => Some(SchemaRule::DefaultNotAllowed),
+            (DataType::Int8, DefaultValue::Int(value)) => fits(i8::try_from(*value).is_ok()),
+            (DataType::Int16, DefaultValue::Int(value)) => fits(i16::try_from(*value).is_ok()),
+            (DataType::Int32, DefaultValue::Int(value)) => fits(i32::try_from(*value).is_ok()),
+            (DataType::Bool, DefaultValue::Bool(_)) | (DataType::Int64, DefaultValue::Int(_)) => None,
+            (DataType::Float, DefaultValue::Float(value)) => {
+                (!value.is_finite()).then_some(SchemaRule::DefaultNotFinite)
+            }
+            (DataType::Double, DefaultValue::Double(value)) => {
+                (!value.is_finite()).then_some(SchemaRule::DefaultNotFinite)
+            }
+            (DataType::VarChar, DefaultValue::String(text)) => {
+                (text.len() > self.max_length as usize).then_some(SchemaRule::DefaultTooLong)
+            }
+            _ => Some(SchemaRule::DefaultType),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Reserves space for rows in segments, which tells a proxy where to write.
+//!
+//! Each partition and shard has at most one growing segment, and its reservations never exceed its capacity.
+//! Reserved rows may arrive until the reservation expires, and the segment cannot be flushed before then.
+//! Nothing checks that they do arrive.
+
+use quorate_state::ParameterRule;
+use quorate_types::LogTime;
+use quorate_types::limits::{
+    ASSIGNMENT_MS, ASSIGNMENTS_PER_REQUEST_MAX, ROWS_PER_ASSIGNMENT_MAX, SEGMENT_BYTES_MAX, SEGMENT_ROWS_MAX,
+    SEGMENT_ROWS_MIN,
+};
+
+use super::command::{AssignedRows, DataReply, WantedRows};
+use super::segment::Segment;
+use super::{derived, flush};
+use crate::catalog::schema::{DataType, Field, Schema};
+use crate::catalog::{collection, partition};
+use crate::object_id::SegmentId;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::txn::Txn;
+
+/// The assumed size of a variable-length value, in bytes.
+const VARIABLE_BYTES: u64 = 256;
+
+/// Reserves space for each request whose partition and shard exist.
+pub(crate) fn assign(txn: &mut Txn<'_>, wanted: &[WantedRows]) -> Result<DataReply, Rejection> {
+    if wanted.len() > ASSIGNMENTS_PER_REQUEST_MAX {
+        let max = ASSIGNMENTS_PER_REQUEST_MAX as u64;
+        return Err(Rejection::parameter("wanted", ParameterRule::TooMany { max }));
+    }
+    let (min, max) = (1, ROWS_PER_ASSIGNMENT_MAX);
+    if wanted.iter().any(|wanted| !(min..=max).contains(&wanted.rows)) {
+        let rule = ParameterRule::Range { min, max };
+        return Err(Rejection::parameter("wanted.rows", rule));
+    }
+    let until = LogTime(txn.log_time.0.saturating_add(ASSIGNMENT_MS));
+    let mut rows = Vec::with_capacity(wanted.len());
+    for (position, wanted) in (0..).zip(wanted) {
+        let mut left = wanted.rows;
+        while left > 0 {
+            let Some(segment) = growing_or_new(txn, wanted) else {
+                break;
+            };
+            let reserved = reserve(txn, segment, left, until);
+            left -= reserved.rows;
+            rows.push(AssignedRows {
+                wanted: position,
+                ..reserved
+            });
+        }
+    }
+    Ok(DataReply::Assigned { until, rows })
+}
+
+/// The growing segment of the requested partition and shard, or a new one. `None` if either does not exist.
+fn growing_or_new(txn: &mut Txn<'_>, wanted: &WantedRows) -> Option<Segment> {
+    let &WantedRows {
+        collection,
+        partition,
+        shard,
+        ..
+    } = wanted;
+    if !partition::exists(txn, collection, partition) {
+        return None;
+    }
+    if let Some(growing) = derived::growing(txn, collection, partition, shard) {
+        return Some(growing);
+    }
+    let owner = collection::by_id(txn, collection)?;
+    owner.shards.get(shard as usize)?;
+    let id = SegmentId(txn.next_id());
+    let mut segment = Segment::new(collection, partition, shard, id, txn.log_time);
+    segment.rows_max = rows_max(&owner.schema);
+    Some(segment)
+}
+
+/// Reserves as many of the wanted rows as fit, and seals the segment if it is then full.
+fn reserve(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime) -> AssignedRows {
+    let rows = wanted.min(segment.rows_max - segment.rows_assigned);
+    segment.rows_assigned += rows;
+    segment.assigned_until = until;
+    let assigned = AssignedRows {
+        wanted: 0,
+        segment: segment.id,
+        rows,
+    };
+    derived::put(txn, &segment);
+    if segment.is_full() {
+        flush::seal(txn, segment);
+    }
+    assigned
+}
+
+/// The capacity of a segment in rows, estimated from the sizes of its fields.
+fn rows_max(schema: &Schema) -> u64 {
+    let row_bytes: u64 = schema.fields.iter().map(field_bytes).sum();
+    let rows = SEGMENT_BYTES_MAX / row_bytes.max(1);
+    rows.clamp(SEGMENT_ROWS_MIN, SEGMENT_ROWS_MAX)
+}
+
+fn field_bytes(field: &Field) -> u64 {
+    let dimension = u64::from(field.dimension);
+    match field.data_type {
+        DataType::Bool | DataType::Int8 => 1,
+        DataType::Int16 => 2,
+        DataType::Int32 | DataType::Float => 4,
+        DataType::Int64 | DataType::Double => 8,
+        DataType::VarChar => VARIABLE_BYTES.min(field.max_length.into()),
+        DataType::Array | DataType::Json | DataType::SparseFloatVector => VARIABLE_BYTES,
+        DataType::BinaryVector => dimension / 8,
+        DataType::Int8Vector => dimension,
+        DataType::Float16Vector | DataType::BFloat16Vector => 2 * dimension,
+        DataType::FloatVector => 4 * dimension,
+    }
+}

@@ -1,0 +1,104 @@
+//! Binlogs: the files that a data node wrote for a segment in one batch.
+//!
+//! A binlog has one id, and one file for each field. A file's name is derived from the segment, the field and
+//! the id, so no names are stored.
+
+use std::collections::BTreeSet;
+
+use quorate_format::v1;
+use quorate_state::{ParameterRule, ShapeRule, codes, stored_with};
+use quorate_types::limits::{BINLOG_FIELDS_MAX, BINLOGS_PER_SAVE_MAX};
+
+use crate::rejection::CoordinatorRejection as Rejection;
+
+codes! {
+    /// What the files of a binlog contain.
+    BinlogKind {
+        Insert = 1 => "rows",
+        Delete = 2 => "deletes",
+        Statistics = 3 => "statistics",
+    }
+}
+
+/// The files that a data node wrote for a segment in one batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Binlog {
+    /// The id, which is allocated before the files are written.
+    pub id: u64,
+    /// What the files contain.
+    pub kind: BinlogKind,
+    /// The number of rows in each file.
+    pub rows: u64,
+    /// One file for each field.
+    pub files: Vec<BinlogFile>,
+}
+
+/// A field's file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BinlogFile {
+    /// The field's id.
+    pub field: u64,
+    /// The size of the file.
+    pub bytes: u64,
+}
+
+impl Binlog {
+    /// The total size of the files.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        let files = self.files.iter();
+        files.fold(0, |sum, file| sum.saturating_add(file.bytes))
+    }
+
+    fn to_format(&self) -> v1::Binlog {
+        v1::Binlog {
+            id: self.id,
+            kind: self.kind.number(),
+            rows: self.rows,
+            fields: self.files.iter().map(|file| file.field).collect(),
+            bytes: self.files.iter().map(|file| file.bytes).collect(),
+        }
+    }
+
+    /// Returns `None` if the message is invalid, or a newer release wrote it.
+    fn from_format(log: v1::Binlog) -> Option<Self> {
+        if log.fields.len() != log.bytes.len() {
+            return None;
+        }
+        let files = log.fields.into_iter().zip(log.bytes);
+        Some(Self {
+            id: log.id,
+            kind: BinlogKind::from_number(log.kind)?,
+            rows: log.rows,
+            files: files.map(|(field, bytes)| BinlogFile { field, bytes }).collect(),
+        })
+    }
+}
+
+stored_with! {
+    Binlog => v1::Binlog, "a binlog", Binlog::to_format, Binlog::from_format;
+}
+
+/// Validates binlogs without reading the state.
+pub(crate) fn check(parameter: &str, logs: &[Binlog]) -> Result<(), Rejection> {
+    let too_many = |parameter: String, max: usize| {
+        let max = max as u64;
+        Err(Rejection::parameter(parameter, ParameterRule::TooMany { max }))
+    };
+    if logs.len() > BINLOGS_PER_SAVE_MAX {
+        return too_many(parameter.to_owned(), BINLOGS_PER_SAVE_MAX);
+    }
+    let ids: BTreeSet<_> = logs.iter().map(|log| log.id).collect();
+    if ids.len() < logs.len() {
+        return Err(Rejection::shape(parameter, ShapeRule::NamedTwice));
+    }
+    for log in logs {
+        if log.id == 0 {
+            return Err(Rejection::shape(format!("{parameter}.id"), ShapeRule::Empty));
+        }
+        if log.files.len() > BINLOG_FIELDS_MAX {
+            return too_many(format!("{parameter}.files"), BINLOG_FIELDS_MAX);
+        }
+    }
+    Ok(())
+}

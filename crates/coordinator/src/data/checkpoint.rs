@@ -1,0 +1,105 @@
+//! Channel checkpoints: the position from which a data node resumes when it takes over a channel.
+//!
+//! A checkpoint only moves forward, and only the channel's assigned worker can move it. Only that worker
+//! knows whether everything before the checkpoint is in files, so this is not checked.
+
+use bytes::Bytes;
+use quorate_format::v1;
+use quorate_state::{ParameterRule, Rows, Table, TableTag, stored_row};
+use quorate_types::limits::{CHANNELS_PER_REQUEST_MAX, MESSAGE_ID_BYTES_MAX};
+use quorate_types::{Epoch, LogTime};
+
+use super::checks::check_count;
+use super::command::{DataReply, MovedCheckpoint};
+use crate::object_id::{CollectionId, LeaseId, WorkerId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::txn::Txn;
+use crate::work::item::Work;
+use crate::{session, work};
+
+pub(crate) const CHECKPOINTS: Table<(CollectionId, u32), Checkpoint> = Table::new(TableTag::Checkpoint);
+
+/// The position up to which a channel has been consumed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// Everything up to this timestamp is in files, or is no longer needed.
+    pub timestamp: u64,
+    /// The message queue's id of the position to resume from.
+    pub message_id: Bytes,
+    /// The log time at which the checkpoint last moved.
+    pub moved_at: LogTime,
+}
+
+stored_row! {
+    Checkpoint <=> v1::CheckpointRow { timestamp, message_id; moved_at_ms: moved_at }
+    key (CollectionId, u32) = _ => [];
+}
+
+/// Advances the checkpoints of channels that a worker consumes.
+pub(crate) fn update(
+    txn: &mut Txn<'_>,
+    session: LeaseId,
+    epoch: Epoch,
+    channels: &[MovedCheckpoint],
+) -> Result<DataReply, Rejection> {
+    check_count("channels", channels.len(), CHANNELS_PER_REQUEST_MAX)?;
+    let mut ids = channels.iter().map(|moved| moved.message_id.len());
+    if ids.any(|bytes| bytes > MESSAGE_ID_BYTES_MAX) {
+        let max = MESSAGE_ID_BYTES_MAX as u64;
+        let rule = ParameterRule::TooLong { max };
+        return Err(Rejection::parameter("channels.message_id", rule));
+    }
+    let worker = reporting_worker(txn, session, epoch)?;
+    let mut stale = Vec::new();
+    for (position, moved) in (0..).zip(channels) {
+        if !consumes(txn, worker, moved.collection, moved.shard) {
+            stale.push(position);
+            continue;
+        }
+        let channel = (moved.collection, moved.shard);
+        let is_ahead = get(txn, channel).is_none_or(|known| moved.timestamp > known.timestamp);
+        if is_ahead {
+            let checkpoint = Checkpoint {
+                timestamp: moved.timestamp,
+                message_id: moved.message_id.clone(),
+                moved_at: txn.log_time,
+            };
+            CHECKPOINTS.put(txn, channel, &checkpoint);
+        }
+    }
+    Ok(DataReply::Moved { stale })
+}
+
+/// The checkpoint of a channel. `None` means that it is read from the beginning.
+pub(crate) fn get(rows: &impl Rows, channel: (CollectionId, u32)) -> Option<Checkpoint> {
+    CHECKPOINTS.get(rows, channel)
+}
+
+/// Deletes the checkpoints of a dropped collection.
+pub(crate) fn remove(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) {
+    for shard in 0..shards {
+        if CHECKPOINTS.has(txn, (collection, shard)) {
+            CHECKPOINTS.delete(txn, (collection, shard));
+        }
+    }
+}
+
+/// The worker id of the reporting session, which must be live.
+pub(crate) fn reporting_worker(
+    rows: &impl Rows,
+    session: LeaseId,
+    epoch: Epoch,
+) -> Result<Option<WorkerId>, Rejection> {
+    session::require_live(rows, session, epoch).map(|session| session.work_as)
+}
+
+/// Whether a worker consumes a channel. While the channel is moving, its old holder still does.
+pub(crate) fn consumes(
+    rows: &impl Rows,
+    worker: Option<WorkerId>,
+    collection: CollectionId,
+    shard: u32,
+) -> bool {
+    let work_state = work::work_state(rows, Work::DataChannel { collection, shard });
+    worker.is_some() && work_state.is_some_and(|work_state| work_state.holder == worker)
+}

@@ -1,0 +1,135 @@
+//! Seals segments. A sealed segment accepts no more rows, and its data node then flushes it.
+//!
+//! A flush returns a segment id. Once no segment up to that id is open, all rows written before the flush are
+//! in files. One command seals a bounded number of segments, and a background job seals the rest.
+
+use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
+
+use super::checks::{check_count, check_exists};
+use super::command::DataReply;
+use super::derived;
+use super::segment::{self, Segment};
+use crate::catalog::collection;
+use crate::object_id::{CollectionId, SegmentId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::segment_state::SegmentState;
+use crate::txn::Txn;
+use crate::work;
+use crate::work::item::Work;
+use crate::work::job::{self, Job, JobKind};
+
+/// The most segments that a flush of all collections seals at once in one collection. A collection with more
+/// gets its own background job.
+const SEALED_AT_ONCE_MAX: usize = 4;
+
+/// Seals a growing segment, and notifies its data node.
+pub(crate) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
+    segment.enter(SegmentState::Sealed, txn.log_time);
+    derived::put(txn, &segment);
+    notify_data_node(txn, &segment);
+}
+
+/// Notifies the data node of a changed segment, by raising the generation of its channel's assignment.
+pub(crate) fn notify_data_node(txn: &mut Txn<'_>, segment: &Segment) {
+    let channel = Work::DataChannel {
+        collection: segment.collection,
+        shard: segment.shard,
+    };
+    work::change(txn, channel, CHANNEL_WEIGHT);
+}
+
+/// Seals the named segments, or all of the collection's if none is named.
+pub(crate) fn flush(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    segments: &[SegmentId],
+) -> Result<DataReply, Rejection> {
+    check_exists(txn, collection)?;
+    check_count("segments", segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
+    for id in segments {
+        let segment = segment::find(txn, collection, *id)?;
+        if segment.state == SegmentState::Growing {
+            seal(txn, segment);
+        }
+    }
+    let until = SegmentId(txn.counters.last_id);
+    if segments.is_empty() {
+        seal_all(txn, collection, SEGMENTS_PER_COMMAND_MAX);
+    }
+    Ok(DataReply::Flushing { until })
+}
+
+/// Starts a background job that seals the segments of all collections.
+pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
+    job::begin(
+        txn,
+        Job {
+            kind: JobKind::FlushAll,
+            collection: CollectionId(0),
+            part: 0,
+        },
+    );
+    DataReply::Flushing {
+        until: SegmentId(txn.counters.last_id),
+    }
+}
+
+/// Seals all growing segments of a collection, or starts a background job if there are more than `at_once`.
+fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
+    let growing: Vec<_> = derived::growing_of(txn, collection).take(at_once + 1).collect();
+    if growing.len() > at_once {
+        let part = txn.counters.last_id;
+        let kind = JobKind::SealSegments;
+        job::begin(
+            txn,
+            Job {
+                kind,
+                collection,
+                part,
+            },
+        );
+        return;
+    }
+    for segment in growing {
+        seal(txn, segment);
+    }
+}
+
+/// Flushes the first collection after `after`. Returns its id, or `None` at the end.
+pub(crate) fn flush_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
+    let collection = collection::next_after(txn, CollectionId(after))?;
+    seal_all(txn, collection.id, SEALED_AT_ONCE_MAX);
+    Some(collection.id.0)
+}
+
+/// Seals the first open segment after `after` and up to `until`, if it is growing. Returns its id, or `None`
+/// at the end.
+pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64, after: u64) -> Option<u64> {
+    let next = derived::open_of(txn, collection, SegmentId(after)).next();
+    let segment = next.filter(|segment| segment.id.0 <= until)?;
+    let id = segment.id.0;
+    if segment.state == SegmentState::Growing {
+        seal(txn, segment);
+    }
+    Some(id)
+}
+
+/// Seals those of `segments` that are due.
+pub(crate) fn seal_due(
+    txn: &mut Txn<'_>,
+    segments: &[(CollectionId, SegmentId)],
+) -> Result<DataReply, Rejection> {
+    check_count("segments", segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
+    let mut count = 0;
+    for &(collection, id) in segments {
+        let segment = segment::get(txn, collection, id).filter(|segment| segment.is_due(txn.log_time));
+        if let Some(segment) = segment {
+            seal(txn, segment);
+            count += 1;
+        }
+    }
+    Ok(DataReply::Sealed { count })
+}
+
+/// The weight of a channel on a data node. All channels weigh the same.
+pub(crate) const CHANNEL_WEIGHT: u64 = 1;

@@ -1,0 +1,23 @@
+//! The data coordinator: segments, and the channels that their rows arrive through.
+//!
+//! From feature level 5 on, the channel of every shard is either assigned to one data node or waiting for
+//! one. Each reported row is in exactly one segment, and is counted once. No operation scans all segments:
+//! open, growing and dropped segments have indexes, and background jobs do bulk changes in steps.
+//!
+//! `segment` defines the state transitions, and `board` maintains the derived tables. `assign`, `flush`,
+//! `save`, `checkpoint`, `compact` and `drop` handle commands, and `read` serves reads.
+
+pub(crate) mod assign;
+pub(crate) mod audit;
+pub(crate) mod binlog;
+pub(crate) mod checkpoint;
+pub(crate) mod checks;
+pub(crate) mod command;
+pub(crate) mod derived;
+pub(crate) mod event;
+pub(crate) mod flush;
+pub(crate) mod read;
+pub(crate) mod segment;
+pub(crate) mod stored;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! The stored form of the commands on segments and channels, and of their results.
+
+use quorate_format::v1;
+use quorate_format::v1::data_command::Command as StoredCommand;
+use quorate_format::v1::data_reply::Reply as StoredReply;
+use quorate_state::stored::Stored;
+use quorate_state::{stored_enum, stored_struct, stored_with};
+
+use super::command::{
+    AssignedRows, CompactedSegment, CompleteCompaction, DataCommand, DataReply, MovedCheckpoint,
+    SaveBinlogPaths, SavedSegment, WantedRows,
+};
+use crate::object_id::{CollectionId, SegmentId};
+
+stored_enum! {
+    DataCommand <=> StoredCommand {
+        AssignSegment { wanted } <=> Assign(v1::AssignSegment { wanted });
+        Flush { collection, segments } <=> Flush(v1::FlushSegments { collection_id: collection, ids: segments });
+        FlushAll <=> FlushAll;
+        SaveBinlogPaths(save) <=> Save(save);
+        UpdateChannelCheckpoint { session, epoch, channels }
+            <=> Move(v1::MoveCheckpoints { session_id: session, epoch, channels });
+        CompleteCompaction(compaction) <=> Compact(compaction);
+        DropSegments { collection, segments } <=> Drop(v1::SegmentIds { collection_id: collection, ids: segments });
+        PurgeSegments <=> Forget;
+    }
+    to_stored {
+        Self::SealSegments { segments } => {
+            let key = |&(CollectionId(collection_id), SegmentId(segment_id))| v1::SegmentKey { collection_id, segment_id };
+            StoredCommand::Seal(v1::SealSegments { segments: segments.iter().map(key).collect() })
+        }
+    }
+    from_stored {
+        StoredCommand::Seal(seal) => {
+            let ids = |key: &v1::SegmentKey| (CollectionId(key.collection_id), SegmentId(key.segment_id));
+            Self::SealSegments { segments: seal.segments.iter().map(ids).collect() }
+        }
+    }
+}
+
+stored_enum! {
+    DataReply <=> StoredReply {
+        Assigned { until, rows } <=> Assigned(v1::AssignedSegments { until_ms: until, rows });
+        Flushing { until } <=> Flushing(until);
+        Sealed { count } <=> Sealed(count);
+        Saved { gone } <=> Saved(v1::SavedBinlogs { gone });
+        Moved { stale } <=> Moved(v1::MovedCheckpoints { stale });
+        Compacted <=> Compacted;
+        Dropped { count } <=> Dropped(count);
+        Purged { count } <=> Forgotten(count);
+    }
+}
+
+stored_struct! {
+    WantedRows <=> v1::WantedRows { shard, rows; collection_id: collection, partition_id: partition }
+    AssignedRows <=> v1::AssignedRows { wanted, rows; segment_id: segment }
+    SaveBinlogPaths <=> v1::SaveBinlogs { epoch, shard, segments; session_id: session, collection_id: collection }
+    SavedSegment <=> v1::SavedSegment { checkpoint, state, binlogs; segment_id: segment }
+    MovedCheckpoint <=> v1::MovedCheckpoint { shard, timestamp, message_id; collection_id: collection }
+    CompactedSegment <=> v1::CompactionOutput { binlogs; segment_id: id }
+}
+
+stored_with! {
+    CompleteCompaction => v1::CompactSegments, "a compaction",
+        |compaction| {
+            let input = |&(SegmentId(segment_id), version)| v1::CompactionInput { segment_id, version };
+            v1::CompactSegments {
+                collection_id: compaction.collection.0,
+                inputs: compaction.inputs.iter().map(input).collect(),
+                outputs: Stored::to_stored(&compaction.outputs),
+            }
+        },
+        |stored| Some(CompleteCompaction {
+            collection: CollectionId(stored.collection_id),
+            inputs: stored.inputs.iter().map(|input| (SegmentId(input.segment_id), input.version)).collect(),
+            outputs: Stored::from_stored(stored.outputs).ok()?,
+        });
+}

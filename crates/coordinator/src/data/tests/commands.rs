@@ -1,0 +1,303 @@
+//! Table tests of single commands: the setup, the command, and the expected outcome.
+
+use super::*;
+use crate::fixture::check_from;
+use crate::fixture::{drop_named, format_outcome};
+
+#[test]
+fn space_is_reserved_for_rows() {
+    let elsewhere = |collection, partition, shard| WantedRows {
+        collection: CollectionId(collection),
+        partition: PartitionId(partition),
+        shard,
+        rows: 1,
+    };
+    let many = |count| vec![wanted_rows(0, 1); count];
+    check_from(
+        &Log::at_level(feature::WORK),
+        vec![
+            (
+                "the first ones open a segment, those of another shard another one",
+                setup(),
+                assign([wanted_rows(0, 10), wanted_rows(1, 5), wanted_rows(0, 1)]),
+                "Data(Assigned { until: LogTime(2004), rows: [\
+             AssignedRows { wanted: 0, segment: SegmentId(5), rows: 10 }, \
+             AssignedRows { wanted: 1, segment: SegmentId(6), rows: 5 }, \
+             AssignedRows { wanted: 2, segment: SegmentId(5), rows: 1 }] })",
+            ),
+            (
+                "what does not fit goes into the next one",
+                after([assign([wanted_rows(0, 8_000)])]),
+                assign([wanted_rows(0, 200)]),
+                "Data(Assigned { until: LogTime(2005), rows: [\
+             AssignedRows { wanted: 0, segment: SegmentId(5), rows: 192 }, \
+             AssignedRows { wanted: 0, segment: SegmentId(6), rows: 8 }] })",
+            ),
+            (
+                "unknown collections, partitions and shards get nothing",
+                setup(),
+                assign([
+                    elsewhere(9, 3, 0),
+                    elsewhere(2, 9, 0),
+                    elsewhere(2, 3, 2),
+                    wanted_rows(0, 1),
+                ]),
+                "Data(Assigned { until: LogTime(2004), rows: [\
+             AssignedRows { wanted: 3, segment: SegmentId(5), rows: 1 }] })",
+            ),
+            (
+                "no rows",
+                setup(),
+                assign([wanted_rows(0, 0)]),
+                "the parameter wanted.rows must be from 1 to 65536",
+            ),
+            (
+                "too many rows",
+                setup(),
+                assign([wanted_rows(0, 65_537)]),
+                "the parameter wanted.rows must be from 1 to 65536",
+            ),
+            (
+                "too many requests",
+                setup(),
+                assign(many(257)),
+                "the parameter wanted has more than 256 entries",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn flush_seals_segments() {
+    check_from(
+        &Log::at_level(feature::WORK),
+        vec![
+            (
+                "all of a collection",
+                after([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]),
+                flush(&[]),
+                "Data(Flushing { until: SegmentId(6) })",
+            ),
+            (
+                "one that is sealed already",
+                after([assign([wanted_rows(0, 1)]), flush(&[A])]),
+                flush(&[A]),
+                "Data(Flushing { until: SegmentId(5) })",
+            ),
+            (
+                "one that is not there",
+                setup(),
+                flush(&[A]),
+                "there is no segment 5 in collection 2; it may have been dropped and purged",
+            ),
+            (
+                "of no collection",
+                after([drop_named("books")]),
+                flush(&[]),
+                "there is no collection with id 2",
+            ),
+            (
+                "too many",
+                setup(),
+                flush(&[A; 257]),
+                "the parameter segments has more than 256 entries",
+            ),
+            (
+                "everything",
+                setup(),
+                Command::Data(DataCommand::FlushAll),
+                "Data(Flushing { until: SegmentId(4) })",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn only_the_channel_holder_can_report_on_its_segments() {
+    let rows = || saved(A, 9, &[binlog(50, 10)], None);
+    let grown = || after([assign([wanted_rows(0, 10), wanted_rows(1, 10)])]);
+    let and = |mut commands: Vec<Command>, more: Vec<Command>| {
+        commands.extend(more);
+        commands
+    };
+    let mut nameless = rows();
+    nameless.binlogs[0].id = 0;
+    let mut wide = rows();
+    wide.binlogs[0].files = vec![wide.binlogs[0].files[0]; 73];
+    check_from(
+        &Log::at_level(feature::WORK),
+        vec![
+            (
+                "the channel's holder",
+                grown(),
+                save(rows()),
+                "Data(Saved { gone: [] })",
+            ),
+            (
+                "a channel that it does not hold",
+                grown(),
+                save_as(SESSION, EPOCH, 1, saved(B, 9, &[binlog(50, 10)], None)),
+                "the worker is not assigned the channel of shard 1 of collection 2; stop consuming it",
+            ),
+            (
+                "a segment of another shard",
+                grown(),
+                save(saved(B, 9, &[binlog(50, 10)], None)),
+                "Data(Saved { gone: [SegmentId(6)] })",
+            ),
+            (
+                "another epoch",
+                grown(),
+                save_as(SESSION, Epoch(2), 0, rows()),
+                "session 4 with epoch 2 has ended: it expired, was closed, or was replaced; open a new one",
+            ),
+            (
+                "the same worker, started again",
+                and(grown(), vec![data_node("d")]),
+                save(rows()),
+                "session 4 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one",
+            ),
+            (
+                "it went on in its new session",
+                and(grown(), vec![data_node("d")]),
+                save_as(LeaseId(7), Epoch(2), 0, rows()),
+                "Data(Saved { gone: [] })",
+            ),
+            (
+                "a dropped segment",
+                and(grown(), vec![drop_segments(&[A])]),
+                save(rows()),
+                "Data(Saved { gone: [SegmentId(5)] })",
+            ),
+            (
+                "of a dropped collection",
+                and(grown(), vec![drop_named("books")]),
+                save(rows()),
+                "there is no collection with id 2",
+            ),
+            (
+                "it grows and cannot be flushed",
+                grown(),
+                save(saved(A, 9, &[], Some(SegmentState::Flushed))),
+                "segment 5 is growing, so it cannot become flushed",
+            ),
+            (
+                "it is not the worker's to drop",
+                grown(),
+                save(saved(A, 9, &[], Some(SegmentState::Dropped))),
+                "segment 5 is growing, so it cannot become dropped",
+            ),
+            (
+                "rows may still come",
+                and(grown(), vec![flush(&[])]),
+                save(saved(A, 9, &[], Some(SegmentState::Flushed))),
+                "segment 5 has row allocations that are valid until 2004 (Unix time in milliseconds); flush it after that",
+            ),
+            (
+                "rows from before the checkpoint, under another id",
+                and(grown(), vec![save(rows())]),
+                save(saved(A, 9, &[binlog(51, 10)], None)),
+                "segment 5 already has all rows up to timestamp 9; continue after that timestamp, and never add rows to a flushed segment",
+            ),
+            (
+                "a binlog without an id",
+                grown(),
+                save(nameless),
+                "the parameter segments.binlogs.id is empty",
+            ),
+            (
+                "a binlog of too many fields",
+                grown(),
+                save(wide),
+                "the parameter segments.binlogs.files has more than 72 entries",
+            ),
+            (
+                "too many binlogs",
+                grown(),
+                save(saved(A, 9, &vec![binlog(50, 1); 257], None)),
+                "the parameter segments.binlogs has more than 256 entries",
+            ),
+            (
+                "the same binlog twice",
+                grown(),
+                save(saved(A, 9, &[binlog(50, 1), binlog(50, 1)], None)),
+                "the parameter segments.binlogs are named twice",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn compaction_replaces_inputs_with_outputs() {
+    let (x, y) = (SegmentId(7), SegmentId(8));
+    let cases: Vec<(&str, Command, &str)> = vec![
+        (
+            "two into one",
+            compact(&[(x, 1), (y, 1)], &[(A, 20)]),
+            "Data(Compacted)",
+        ),
+        (
+            "all rows were deleted",
+            compact(&[(x, 1)], &[]),
+            "Data(Compacted)",
+        ),
+        (
+            "an input has changed",
+            compact(&[(x, 1), (y, 0)], &[(A, 20)]),
+            "segment 8 has changed since the compaction read it, or no longer exists; plan the compaction again",
+        ),
+        (
+            "an input is not there",
+            compact(&[(B, 0)], &[(A, 20)]),
+            "there is no segment 6 in collection 2; it may have been dropped and purged",
+        ),
+        (
+            "more rows than the inputs",
+            compact(&[(x, 1)], &[(A, 11)]),
+            "the parameter outputs have more rows than the inputs",
+        ),
+        (
+            "an id that was never given out",
+            compact(&[(x, 1)], &[(SegmentId(99), 10)]),
+            "the parameter outputs.id was never allocated; allocate ids first",
+        ),
+        (
+            "an id of a segment",
+            compact(&[(x, 1)], &[(y, 10)]),
+            "segment 8 already exists; allocate a new id",
+        ),
+        (
+            "named twice",
+            compact(&[(x, 1), (x, 1)], &[(A, 10)]),
+            "the parameter outputs are named twice",
+        ),
+        ("nothing", compact(&[], &[]), "the parameter inputs is empty"),
+        (
+            "too many",
+            compact(&[(x, 1); 257], &[]),
+            "the parameter inputs has more than 256 entries",
+        ),
+    ];
+    for (name, command, want) in cases {
+        let mut log = flushed_log();
+        assert_eq!(format_outcome(log.apply(&command)), want, "{name}");
+    }
+
+    let mut log = flushed_log();
+    let command = compact(&[(x, 1), (y, 1)], &[(A, 12), (B, 8)]);
+    for _ in 0..2 {
+        assert_eq!(
+            format_outcome(log.apply(&command)),
+            "Data(Compacted)",
+            "also on a retry"
+        );
+    }
+    assert_eq!(
+        segments(&log),
+        ["5 flushed 12", "6 flushed 8", "7 dropped 10", "8 dropped 10"]
+    );
+    let other = compact(&[(x, 1), (y, 1)], &[]);
+    assert!(log.apply(&other).is_err(), "another one of the same inputs");
+    let size = log.image().data_size(BOOKS, None).expect("a size");
+    assert_eq!((size.segments, size.rows), (2, 20));
+}

@@ -1,0 +1,347 @@
+//! Tests of sequences of commands.
+
+use bytes::Bytes;
+use quorate_state::Value;
+use quorate_types::LogTime;
+use quorate_types::limits::{DROPPED_SEGMENT_MS, SEGMENT_AGE_MS_MAX};
+
+use super::*;
+use crate::command::{DropCollection, DropPartition};
+use crate::data::command::{DataReply, MovedCheckpoint};
+use crate::data::segment::Segment;
+use crate::fixture::{create_partition, drop_named, format_outcome};
+use crate::reply::CoordinatorReply as Reply;
+
+#[test]
+fn rows_are_counted_once_however_often_they_are_reported() {
+    let mut log = log([assign([wanted_rows(0, 30)])]);
+    let first = save(saved(A, 9, &[binlog(50, 10)], None));
+    let second = save(saved(A, 12, &[binlog(51, 5)], None));
+    for command in [&first, &first, &second, &first, &second] {
+        log.apply(command).expect("taken");
+    }
+    assert_eq!(segments(&log), ["5 growing 15"]);
+    log.apply(&flush(&[])).expect("sealed");
+    let last = save(saved(A, 20, &[binlog(52, 1)], Some(SegmentState::Flushed)));
+    for stamp in [LATER, LATER + 1] {
+        log.apply_at(stamp, &last).expect("flushed, and again");
+    }
+    log.apply(&first).expect("an old report");
+    assert_eq!(segments(&log), ["5 flushed 16"]);
+    let size = log.image().data_size(BOOKS, Some(PARTITION)).expect("a size");
+    assert_eq!((size.segments, size.rows, size.bytes), (1, 16, 320));
+
+    // Deletes may still arrive. They raise the version, which a compaction checks.
+    let mut deletes = binlog(53, 3);
+    deletes.kind = BinlogKind::Delete;
+    log.apply(&save(saved(A, 30, &[deletes], None))).expect("taken");
+    let segment = log.image().segment(BOOKS, A).expect("a segment");
+    assert_eq!(
+        (segment.version, segment.deleted_rows(), segment.rows),
+        (4, 3, 16)
+    );
+    let more = save(saved(A, 40, &[binlog(54, 1)], None));
+    assert!(log.apply(&more).is_err(), "no rows after the flush");
+}
+
+#[test]
+fn sealing_notifies_the_data_node() {
+    let mut log = log([assign([wanted_rows(0, 8_191), wanted_rows(1, 1)])]);
+    let generation = |log: &Log| {
+        let assigned = log.image().assignments(WorkerId(SESSION.0)).next();
+        assigned.expect("the channel").generation
+    };
+    assert_eq!(generation(&log), 0);
+    log.apply(&assign([wanted_rows(0, 1)])).expect("the last row");
+    assert_eq!(generation(&log), 1);
+    assert_eq!(segments(&log), ["5 sealed 0", "6 growing 0"]);
+    log.apply(&flush(&[])).expect("of another channel");
+    assert_eq!(generation(&log), 1);
+}
+
+#[test]
+fn empty_segment_is_dropped_when_it_is_flushed() {
+    let mut log = log([assign([wanted_rows(0, 30)]), flush(&[])]);
+    let done = save(saved(A, 9, &[], Some(SegmentState::Flushed)));
+    log.apply_at(LATER, &done).expect("flushed");
+    assert_eq!(segments(&log), ["5 dropped 0"]);
+}
+
+#[test]
+fn old_segments_are_sealed_and_young_ones_skipped() {
+    let mut log = log([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]);
+    let seal = Command::Data(DataCommand::SealSegments {
+        segments: vec![(BOOKS, A), (BOOKS, B), (BOOKS, SegmentId(99))],
+    });
+    assert_eq!(format_outcome(log.apply(&seal)), "Data(Sealed { count: 0 })");
+    let due = LogTime(SEGMENT_AGE_MS_MAX + 10);
+    let image = log.image();
+    assert_eq!(image.segments_to_seal(LogTime(10)).count(), 0);
+    let found: Vec<_> = image.segments_to_seal(due).collect();
+    assert_eq!(found, [(BOOKS, A), (BOOKS, B)]);
+    let sealed = log.apply_at(due.0, &seal);
+    assert_eq!(format_outcome(sealed), "Data(Sealed { count: 2 })");
+}
+
+#[test]
+fn checkpoints_only_move_forward() {
+    let moved = |shard, timestamp, message_id: &'static str| MovedCheckpoint {
+        collection: BOOKS,
+        shard,
+        timestamp,
+        message_id: Bytes::from(message_id),
+    };
+    let update = |channels: Vec<MovedCheckpoint>| {
+        Command::Data(DataCommand::UpdateChannelCheckpoint {
+            session: SESSION,
+            epoch: EPOCH,
+            channels,
+        })
+    };
+    let mut log = log([]);
+    let mut outcomes = Vec::new();
+    for channels in [
+        vec![moved(0, 5, "a"), moved(1, 5, "a")],
+        vec![moved(0, 4, "b")],
+        vec![moved(0, 5, "c")],
+        vec![moved(0, 8, "d"), moved(0, 7, "e")],
+    ] {
+        outcomes.push(format_outcome(log.apply(&update(channels))));
+    }
+    let moved_all = "Data(Moved { stale: [] })";
+    assert_eq!(
+        outcomes,
+        ["Data(Moved { stale: [1] })", moved_all, moved_all, moved_all]
+    );
+    let image = log.image();
+    let channel = image.channel(BOOKS, 0).expect("a channel");
+    let checkpoint = channel.checkpoint.expect("a checkpoint");
+    assert_eq!((checkpoint.timestamp, &checkpoint.message_id[..]), (8, &b"d"[..]));
+    assert_eq!(image.channel(BOOKS, 1).expect("a channel").checkpoint, None);
+
+    let long = MovedCheckpoint {
+        message_id: Bytes::from(vec![0; 256]),
+        ..moved(0, 9, "")
+    };
+    let rejection = format_outcome(log.apply(&update(vec![long])));
+    assert_eq!(
+        rejection,
+        "the parameter channels.message_id is longer than 255 bytes"
+    );
+    let rejection = format_outcome(log.apply(&update(vec![moved(0, 9, ""); 257])));
+    assert_eq!(rejection, "the parameter channels has more than 256 entries");
+    log.apply(&drop_named("books")).expect("dropped");
+}
+
+#[test]
+fn dropped_segments_are_purged_after_their_retention_time() {
+    let mut log = flushed_log();
+    let dropped = drop_segments(&[SegmentId(7)]);
+    assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 1 })");
+    assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 0 })");
+    assert!(log.apply(&drop_segments(&[A])).is_err(), "it is not there");
+    let purge = Command::Data(DataCommand::PurgeSegments);
+    let now = log.image().log_time().0;
+    for (at, want) in [(now + DROPPED_SEGMENT_MS - 1, 0), (now + DROPPED_SEGMENT_MS, 1)] {
+        let has_any = log.image().has_segments_to_purge(LogTime(at));
+        assert_eq!(has_any, want == 1);
+        let outcome = log.apply_at(at, &purge);
+        assert_eq!(
+            format_outcome(outcome),
+            format!("Data(Purged {{ count: {want} }})")
+        );
+    }
+    assert_eq!(segments(&log), ["8 flushed 10"]);
+}
+
+#[test]
+fn segments_of_a_dropped_partition_or_collection_are_dropped_in_steps() {
+    let mut log = flushed_log();
+    log.apply(&create_partition("books", "p")).expect("created");
+    let partition = PartitionId(9);
+    let rows = WantedRows {
+        partition,
+        ..wanted_rows(0, 5)
+    };
+    log.apply(&assign([rows])).expect("a reservation");
+    let dropped = Command::DropPartition(DropPartition {
+        collection: "books".into(),
+        name: "p".into(),
+        ..DropPartition::default()
+    });
+    log.apply(&dropped).expect("dropped");
+    let nothing = "Data(Assigned { until: LogTime(42000), rows: [] })";
+    assert_eq!(format_outcome(log.apply(&assign([rows]))), nothing);
+    run_jobs(&mut log);
+    assert_eq!(segments(&log), ["7 flushed 10", "8 flushed 10", "10 dropped 0"]);
+
+    log.apply(&assign([wanted_rows(0, 5)])).expect("a reservation");
+    log.apply(&drop_named("books")).expect("dropped");
+    run_jobs(&mut log);
+    let image = log.image();
+    for id in [7, 8, 10, 11] {
+        let segment = image.segment(BOOKS, SegmentId(id)).expect("a segment");
+        assert_eq!(segment.state, SegmentState::Dropped, "{id}");
+    }
+    let page = image.list_segments(BOOKS, &SegmentFilter::default(), &PageRequest::default());
+    assert!(page.is_err(), "a dropped collection cannot be listed");
+    // A new collection with the same name starts empty, so dropping it starts no background job.
+    log.apply(&create_with("books", |_| ())).expect("created");
+    let again = Command::DropCollection(DropCollection {
+        name: "books".into(),
+        ..DropCollection::default()
+    });
+    log.apply(&again).expect("dropped");
+    assert_eq!(log.image().jobs().count(), 0);
+}
+
+#[test]
+fn large_flush_seals_its_segments_in_steps() {
+    let mut log = log([]);
+    let mut wanted = Vec::new();
+    for number in 0..130 {
+        let created = format_outcome(log.apply(&create_partition("books", &format!("p{number}"))));
+        let id = created.trim_matches(|letter: char| !letter.is_ascii_digit());
+        let partition = PartitionId(id.parse().expect("an id"));
+        wanted.extend([0, 1].map(|shard| WantedRows {
+            partition,
+            ..wanted_rows(shard, 1)
+        }));
+    }
+    for wanted in wanted.chunks(100) {
+        log.apply(&assign(wanted.to_vec())).expect("a reservation");
+    }
+    let growing = |log: &Log| {
+        let filter = SegmentFilter {
+            states: vec![SegmentState::Growing],
+            ..SegmentFilter::default()
+        };
+        let page = PageRequest {
+            rows: 1_000,
+            token: String::new(),
+        };
+        let page = log.image().list_segments(BOOKS, &filter, &page);
+        page.expect("a page").items.len()
+    };
+    for command in [flush(&[]), Command::Data(DataCommand::FlushAll)] {
+        assert_eq!(growing(&log), 260);
+        let Ok(Reply::Data(DataReply::Flushing { until })) = log.apply(&command) else {
+            panic!("accepted");
+        };
+        run_jobs(&mut log);
+        assert_eq!(growing(&log), 0);
+        let image = log.image();
+        assert_eq!(image.is_flushed(Some(BOOKS), &[], until), Ok(false));
+        assert_eq!(image.is_flushed(None, &[], until), Ok(false));
+        assert_eq!(image.is_flushed(None, &[], SegmentId(10)), Ok(true));
+        for wanted in wanted.chunks(100) {
+            log.apply(&assign(wanted.to_vec())).expect("a reservation");
+        }
+    }
+}
+
+#[test]
+fn readers_see_channels_and_segments() {
+    let mut log = log([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]);
+    log.apply(&create_with("more", |_| ())).expect("created");
+    let image = log.image();
+    let mut request = PageRequest {
+        rows: 1,
+        token: String::new(),
+    };
+    let mut seen = Vec::new();
+    loop {
+        let page = image.list_channels(None, &request).expect("a page");
+        for channel in page.items {
+            let worker = channel.worker.map(|worker| worker.name).unwrap_or_default();
+            seen.push(format!(
+                "{} {} {:?} {worker}",
+                channel.collection, channel.shard, channel.state
+            ));
+        }
+        if page.next_token.is_empty() {
+            break;
+        }
+        request.token = page.next_token;
+    }
+    assert_eq!(seen, ["2 0 ToWatch d", "2 1 ToWatch ", "7 0 ToWatch "]);
+    let of_one = image
+        .list_channels(Some(BOOKS), &PageRequest::default())
+        .expect("a page");
+    assert_eq!(of_one.items.len(), 2);
+    assert!(
+        image
+            .list_channels(Some(PARTITION.0.into()), &PageRequest::default())
+            .is_err()
+    );
+
+    let open: Vec<_> = image.open_segments(BOOKS, 1).map(|segment| segment.id).collect();
+    assert_eq!(open, [B]);
+    let rejection = image.channel(BOOKS, 2).expect_err("no such shard");
+    assert_eq!(rejection.to_string(), "collection 2 has no shard 2");
+    let list = |filter: SegmentFilter| {
+        let page = image.list_segments(BOOKS, &filter, &PageRequest::default());
+        page.expect("a page").items.len()
+    };
+    let all = SegmentFilter::default();
+    assert_eq!(list(all.clone()), 2);
+    assert_eq!(
+        list(SegmentFilter {
+            shard: Some(1),
+            ..all.clone()
+        }),
+        1
+    );
+    assert_eq!(
+        list(SegmentFilter {
+            partition: Some(PartitionId(9)),
+            ..all.clone()
+        }),
+        0
+    );
+    assert_eq!(
+        list(SegmentFilter {
+            states: vec![SegmentState::Flushed],
+            ..all
+        }),
+        0
+    );
+    assert_eq!(image.is_flushed(Some(BOOKS), &[A], SegmentId(0)), Ok(false));
+    assert!(
+        image
+            .is_flushed(Some(BOOKS), &[SegmentId(99)], SegmentId(0))
+            .is_err()
+    );
+}
+
+/// A million segments must fit in memory.
+#[test]
+fn a_flushed_segments_row_is_small() {
+    use Value;
+    let mut segment = Segment::new(
+        BOOKS,
+        PARTITION,
+        0,
+        SegmentId(1 << 30),
+        LogTime(1_800_000_000_000),
+    );
+    segment.enter(SegmentState::Flushed, LogTime(1_800_000_000_000));
+    segment.checkpoint = 450_409_894_576_128_004;
+    let files = (100..108).map(|field| BinlogFile {
+        field,
+        bytes: 60_000_000,
+    });
+    let files: Vec<_> = files.collect();
+    let log = |id, kind| Binlog {
+        id,
+        kind,
+        rows: 1_000_000,
+        files: files.clone(),
+    };
+    segment.add_binlogs(&[
+        log(1 << 31, BinlogKind::Insert),
+        log(1 << 32, BinlogKind::Statistics),
+    ]);
+    let bytes = segment.encode().len();
+    assert!(bytes < 180, "{bytes} bytes");
+}

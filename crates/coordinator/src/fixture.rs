@@ -1,0 +1,185 @@
+//! Test helpers: constructors for commands, and a state that applies them.
+
+use quorate_types::LogTime;
+
+use crate::catalog::schema::{DataType, Field, Schema};
+use crate::command::{
+    CoordinatorCommand as Command, CreateAlias, CreateCollection, CreateDatabase, CreatePartition,
+    DropCollection, OpenSession,
+};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::reply::CoordinatorReply as Reply;
+use crate::session::{Worker, WorkerKind};
+use crate::state::CoordinatorState;
+use crate::txn::Txn;
+
+/// A state with more rows is not audited after every command, because that would be slow.
+const AUDITED_ROWS_MAX: usize = 1_000;
+
+pub(crate) type Outcome = Result<Reply, Rejection>;
+
+/// A state with its next log index, which also serves as the clock.
+#[derive(Clone)]
+pub(crate) struct Log {
+    state: CoordinatorState,
+    next: u64,
+}
+
+impl Log {
+    pub(crate) fn new() -> Self {
+        Self {
+            state: CoordinatorState::genesis(),
+            next: 0,
+        }
+    }
+
+    pub(crate) fn at_level(level: u32) -> Self {
+        let mut log = Self::new();
+        log.raise(level);
+        log
+    }
+
+    pub(crate) fn raise(&mut self, level: u32) {
+        self.advance(self.next);
+        self.state.raise_feature_level(level);
+    }
+
+    pub(crate) fn image(&self) -> CoordinatorState {
+        self.state.clone()
+    }
+
+    /// Changes rows directly, in place of a command of another domain.
+    pub(crate) fn change<T>(&mut self, change: impl FnOnce(&mut Txn<'_>) -> T) -> T {
+        self.state.change(change).0
+    }
+
+    pub(crate) fn apply_at(&mut self, stamp_ms: u64, command: &Command) -> Outcome {
+        assert!(command.feature_level() <= self.state.feature_level());
+        self.advance(stamp_ms);
+        let outcome = self.state.apply(command).map(|(reply, _)| reply);
+        if self.state.metadata.rows.row_count() < AUDITED_ROWS_MAX {
+            self.audit();
+        }
+        outcome
+    }
+
+    pub(crate) fn apply(&mut self, command: &Command) -> Outcome {
+        self.apply_at(self.next, command)
+    }
+
+    pub(crate) fn audit(&self) {
+        assert_eq!(
+            crate::audit::audit_rows(&self.state.metadata),
+            Ok(self.state.object_counts)
+        );
+    }
+
+    fn advance(&mut self, stamp_ms: u64) {
+        self.next += 1;
+        self.state.metadata.log_time = self.state.log_time().max(LogTime(stamp_ms));
+    }
+}
+
+/// A test case: its name, the setup commands, the command under test, and the expected outcome as text.
+pub(crate) type Case<'a> = (&'a str, Vec<Command>, Command, &'a str);
+
+pub(crate) fn check(cases: Vec<Case<'_>>) {
+    check_from(&Log::new(), cases);
+}
+
+/// Runs each case on a copy of `start`. The expected text is a rejection's message or a reply's debug output.
+pub(crate) fn check_from(start: &Log, cases: Vec<Case<'_>>) {
+    for (name, before, command, want) in cases {
+        let mut log = start.clone();
+        for command in &before {
+            log.apply(command)
+                .unwrap_or_else(|rejection| panic!("{name}: {rejection}"));
+        }
+        assert_eq!(format_outcome(log.apply(&command)), want, "{name}");
+    }
+}
+
+pub(crate) fn format_outcome(outcome: Outcome) -> String {
+    match outcome {
+        Ok(reply) => format!("{reply:?}"),
+        Err(rejection) => rejection.to_string(),
+    }
+}
+
+pub(crate) fn schema() -> Schema {
+    let mut id = Field::new("id", DataType::Int64);
+    id.primary_key = true;
+    let mut vector = Field::new("vector", DataType::FloatVector);
+    vector.dimension = 8;
+    Schema {
+        fields: vec![id, vector],
+        dynamic_fields: false,
+    }
+}
+
+/// A schema with a partition key.
+pub(crate) fn keyed_schema() -> Schema {
+    let mut schema = schema();
+    let mut tenant = Field::new("tenant", DataType::VarChar);
+    (tenant.partition_key, tenant.max_length) = (true, 64);
+    schema.fields.push(tenant);
+    schema
+}
+
+pub(crate) fn create_database(name: &str) -> Command {
+    Command::CreateDatabase(CreateDatabase {
+        name: name.into(),
+        ..CreateDatabase::default()
+    })
+}
+
+pub(crate) fn create(name: &str) -> Command {
+    create_with(name, |_| ())
+}
+
+pub(crate) fn create_with(name: &str, change: impl Fn(&mut CreateCollection)) -> Command {
+    let mut command = CreateCollection::new(name, schema());
+    change(&mut command);
+    Command::CreateCollection(command)
+}
+
+pub(crate) fn drop_named(name: &str) -> Command {
+    Command::DropCollection(DropCollection {
+        name: name.into(),
+        ..DropCollection::default()
+    })
+}
+
+pub(crate) fn create_partition(collection: &str, name: &str) -> Command {
+    Command::CreatePartition(CreatePartition {
+        collection: collection.into(),
+        name: name.into(),
+        ..CreatePartition::default()
+    })
+}
+
+pub(crate) fn create_alias(alias: &str, collection: &str) -> Command {
+    Command::CreateAlias(CreateAlias {
+        alias: alias.into(),
+        collection: collection.into(),
+        ..CreateAlias::default()
+    })
+}
+
+pub(crate) fn worker(name: &str) -> Worker {
+    Worker {
+        kind: WorkerKind::QueryNode,
+        name: name.into(),
+        address: "10.0.0.1:19530".into(),
+        zone: String::new(),
+        resource_group: String::new(),
+        capacity: [("slots".to_owned(), 8)].into(),
+    }
+}
+
+pub(crate) fn open_session(name: &str) -> Command {
+    Command::OpenSession(OpenSession {
+        worker: worker(name),
+        ttl_ms: 10_000,
+    })
+}

@@ -1,0 +1,92 @@
+//! Assigns work items to workers, and reclaims them from workers whose session has ended.
+//!
+//! A move is rejected on its own if the state has changed since it was planned: the item has another holder,
+//! or the worker has left or is draining. A worker never serves two replicas of a collection, because its
+//! failure would affect both.
+
+use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
+use quorate_types::{Epoch, LogTime};
+
+use super::report;
+use crate::object_id::WorkerId;
+use crate::txn::Txn;
+use crate::work;
+use crate::work::command::{WorkMove, WorkReply};
+use crate::work::item::Work;
+use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
+use crate::work::served::replica_at;
+
+/// Applies the moves that are still valid.
+pub(crate) fn assign(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
+    let (mut done, mut rejected) = (0, 0);
+    for planned in moves {
+        if apply_move(txn, planned, LogTime(0)).is_some() {
+            done += 1;
+        } else {
+            rejected += 1;
+        }
+    }
+    WorkReply::Assigned { done, rejected }
+}
+
+/// Applies a move that an operator requested, and pins it for a while so that the balancer does not undo it.
+pub(crate) fn move_manually(txn: &mut Txn<'_>, planned: &WorkMove) -> WorkReply {
+    let stays_until = LogTime(txn.log_time.0.saturating_add(MANUAL_MOVE_PIN_MS));
+    let done = u32::from(apply_move(txn, planned, stays_until).is_some());
+    let rejected = 1 - done;
+    WorkReply::Assigned { done, rejected }
+}
+
+fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, stays_until: LogTime) -> Option<()> {
+    let &WorkMove { work, from, to } = planned;
+    let before = WORK_ITEMS.get(txn, work)?;
+    work::worker::get(txn, to).filter(|worker| worker.takes(work.kind()))?;
+    if serves_another_replica(txn, to, work) {
+        return None;
+    }
+    let mut after = before.clone();
+    after.assign(from, to, stays_until).ok()?;
+    work::update::put(txn, work, Some(&before), after);
+    Some(())
+}
+
+/// Whether a worker has assignments of another replica of the same collection.
+fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: Work) -> bool {
+    let replica = match work {
+        Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica.0,
+        Work::DataChannel { .. } | Work::IndexTask { .. } => return false,
+    };
+    replica_at(txn, to, work.collection()).is_some_and(|current| current.0 != replica)
+}
+
+/// Reclaims a batch of assignments from a worker whose session has ended. Does nothing for a live worker.
+pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
+    let is_gone = work::worker::get(txn, id).is_some_and(|worker| worker.session.is_none());
+    if !is_gone {
+        return WorkReply::Reclaimed { done: 0, more: false };
+    }
+    let mut batch: Vec<_> = ASSIGNMENTS
+        .scan(txn, ASSIGNMENTS.prefix(id), None)
+        .map(|(_, assignment)| (assignment.work, assignment.held_epoch != Epoch(0)))
+        .take(RECLAIMED_PER_COMMAND_MAX + 1)
+        .collect();
+    let more = batch.len() > RECLAIMED_PER_COMMAND_MAX;
+    batch.truncate(RECLAIMED_PER_COMMAND_MAX);
+    for &(work, had_begun) in &batch {
+        let before = WORK_ITEMS
+            .get(txn, work)
+            .expect("an assignment refers to an existing work item");
+        if had_begun && work.kind().ends() {
+            // Count this as a failure: the task may have killed the worker, and would kill the next ones too.
+            report::fail(txn, id, work, &before, "its worker was gone before it was done");
+            continue;
+        }
+        let mut after = before.clone();
+        after.left(id, txn.log_time);
+        work::update::put(txn, work, Some(&before), after);
+    }
+    WorkReply::Reclaimed {
+        done: batch.len() as u32,
+        more,
+    }
+}

@@ -1,0 +1,56 @@
+//! Opens and closes the data channels of collections.
+
+use quorate_state::feature;
+
+use super::drop_segments;
+use crate::catalog::collection::{self, Collection};
+use crate::data::checkpoint;
+use crate::data::flush::CHANNEL_WEIGHT;
+use crate::object_id::{CollectionId, PartitionId};
+use crate::txn::Txn;
+use crate::work;
+use crate::work::item::Work;
+use crate::work::job::{self, JobKind};
+
+fn channels(collection: &Collection) -> impl Iterator<Item = Work> + use<> {
+    let id = collection.id;
+    let shards = 0..collection.shards.len() as u32;
+    shards.map(move |shard| Work::DataChannel {
+        collection: id,
+        shard,
+    })
+}
+
+/// Creates the work items for the channels of a new collection.
+pub(crate) fn open_channels(txn: &mut Txn<'_>, collection: &Collection) {
+    if txn.counters.feature_level >= feature::WORK {
+        for channel in channels(collection) {
+            work::ensure(txn, channel, CHANNEL_WEIGHT, 0);
+        }
+    }
+}
+
+/// Retires the channels of a dropped collection, cancels its background jobs on segments, and starts one that
+/// drops them.
+pub(crate) fn close_channels(txn: &mut Txn<'_>, collection: &Collection) {
+    for channel in channels(collection) {
+        work::retire(txn, channel);
+    }
+    checkpoint::remove(txn, collection.id, collection.shards.len() as u32);
+    for kind in [JobKind::DropPartitionSegments, JobKind::SealSegments] {
+        job::end_all(txn, kind, collection.id);
+    }
+    drop_segments::begin(txn, collection.id, None);
+}
+
+/// Starts dropping the segments of a dropped partition.
+pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: CollectionId, partition: PartitionId) {
+    drop_segments::begin(txn, collection, Some(partition));
+}
+
+/// Opens the channels of the first collection after `after`. Returns its id, or `None` at the end.
+pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
+    let collection = collection::next_after(txn, CollectionId(after))?;
+    open_channels(txn, &collection);
+    Some(collection.id.0)
+}

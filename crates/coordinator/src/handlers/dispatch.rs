@@ -1,0 +1,114 @@
+//! Passes each command to its handler.
+
+use super::{
+    alias, collection, compaction, database, drop_segments, id, index, job, load, partition, report,
+    save_binlogs, session, timestamp,
+};
+use crate::command::CoordinatorCommand as Command;
+use crate::data::command::{DataCommand, DataReply};
+use crate::data::{assign, checkpoint, flush};
+use crate::index::command::{IndexCommand, IndexReply};
+use crate::query::command::{QueryCommand, QueryReply};
+use crate::query::group;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::reply::CoordinatorReply as Reply;
+use crate::role::election;
+use crate::txn::Txn;
+use crate::work;
+use crate::work::command::{WorkCommand, WorkReply};
+
+/// Runs the handler of a command.
+pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rejection> {
+    match command {
+        Command::CreateDatabase(command) => database::create(txn, command),
+        Command::DropDatabase(command) => database::drop_database(txn, command),
+        Command::AlterDatabase(command) => database::alter(txn, command),
+        Command::CreateCollection(command) => collection::create(txn, command),
+        Command::DropCollection(command) => collection::drop_collection(txn, command),
+        Command::AlterCollection(command) => collection::alter(txn, command),
+        Command::RenameCollection(command) => collection::rename(txn, command),
+        Command::CreatePartition(command) => partition::create(txn, command),
+        Command::DropPartition(command) => partition::drop_partition(txn, command),
+        Command::CreateAlias(command) => alias::create(txn, command),
+        Command::DropAlias(command) => alias::drop_alias(txn, command),
+        Command::AlterAlias(command) => alias::alter(txn, command),
+        Command::AllocId(command) => id::allocate(txn, command),
+        Command::OpenSession(command) => session::open(txn, command),
+        Command::CloseSession(command) => session::close(txn, command),
+        Command::ExpireLeases { ids } => session::expire_leases(txn, ids),
+        Command::Work(command) => execute_work(txn, command).map(Reply::Work),
+        Command::Query(command) => execute_query(txn, command).map(Reply::Query),
+        Command::Data(command) => execute_data(txn, command).map(Reply::Data),
+        Command::Index(command) => execute_index(txn, command).map(Reply::Index),
+        Command::ReserveTimestamps { until_ms } => timestamp::reserve(txn, *until_ms),
+        Command::RoleHeartbeat(heartbeat) => election::heartbeat(txn, heartbeat).map(Reply::Role),
+        Command::TransferRole(transfer) => election::transfer(txn, transfer).map(Reply::Role),
+        Command::ExpireRoleCandidate(expiry) => Ok(Reply::Role(election::expire(txn, expiry))),
+    }
+}
+
+/// Executes a command on segments and channels.
+fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, Rejection> {
+    match command {
+        DataCommand::AssignSegment { wanted } => assign::assign(txn, wanted),
+        DataCommand::Flush { collection, segments } => flush::flush(txn, *collection, segments),
+        DataCommand::FlushAll => Ok(flush::flush_all(txn)),
+        DataCommand::SealSegments { segments } => flush::seal_due(txn, segments),
+        DataCommand::SaveBinlogPaths(saved) => save_binlogs::save(txn, saved),
+        DataCommand::UpdateChannelCheckpoint {
+            session,
+            epoch,
+            channels,
+        } => checkpoint::update(txn, *session, *epoch, channels),
+        DataCommand::CompleteCompaction(compaction) => compaction::complete(txn, compaction),
+        DataCommand::DropSegments { collection, segments } => {
+            drop_segments::drop_segments(txn, *collection, segments)
+        }
+        DataCommand::PurgeSegments => Ok(drop_segments::purge(txn)),
+    }
+}
+
+/// Executes a command on indexes.
+fn execute_index(txn: &mut Txn<'_>, command: &IndexCommand) -> Result<IndexReply, Rejection> {
+    match command {
+        IndexCommand::Create(create) => index::create(txn, create),
+        IndexCommand::Alter(alter) => index::alter(txn, alter),
+        IndexCommand::Drop(drop) => index::drop_index(txn, drop),
+    }
+}
+
+/// Executes a command on loads or resource groups.
+pub(crate) fn execute_query(txn: &mut Txn<'_>, command: &QueryCommand) -> Result<QueryReply, Rejection> {
+    match command {
+        QueryCommand::Load(command) => load::load(txn, command),
+        QueryCommand::Release(command) => load::release(txn, command),
+        QueryCommand::CreateResourceGroup { name } => group::create(txn, name),
+        QueryCommand::DropResourceGroup { name } => group::drop_group(txn, name),
+        QueryCommand::TransferNode(command) => group::transfer_node(txn, command),
+        QueryCommand::TransferReplicas(command) => load::transfer(txn, command),
+        QueryCommand::PauseBalance { paused } => Ok(group::pause_balance(txn, *paused)),
+    }
+}
+
+/// Executes a command on assignments.
+fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, Rejection> {
+    match command {
+        WorkCommand::Assign { moves } => Ok(super::assign::assign(txn, moves)),
+        WorkCommand::Move(planned) => Ok(super::assign::move_manually(txn, planned)),
+        WorkCommand::Report {
+            session,
+            epoch,
+            reports,
+        } => report::report(txn, *session, *epoch, reports),
+        WorkCommand::Reclaim { worker } => Ok(super::assign::reclaim(txn, *worker)),
+        WorkCommand::Drain { worker, draining } => {
+            let exists = work::worker::drain(txn, *worker, *draining);
+            exists
+                .then_some(WorkReply::Drained)
+                .ok_or(Rejection::WorkerNotFound { id: *worker })
+        }
+        WorkCommand::Step(job) => Ok(WorkReply::Stepped {
+            done: job::step(txn, *job),
+        }),
+    }
+}

@@ -1,0 +1,115 @@
+//! Drops segments, and later purges their rows.
+//!
+//! Dropping a segment marks it, and ends its loading and indexing. Its row stays for a while, because
+//! whatever deletes the files needs to list them; Quorate does not delete files. The segments of a dropped
+//! collection or partition are dropped by a background job.
+
+use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
+
+use super::segment_event;
+use crate::data::checks::{check_count, check_exists};
+use crate::data::command::DataReply;
+use crate::data::derived::purge_cutoff;
+use crate::data::event::SegmentEvent;
+use crate::data::segment::{self, Segment};
+use crate::data::{self, flush};
+use crate::object_id::{CollectionId, PartitionId, SegmentId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::segment_state::SegmentState;
+use crate::txn::Txn;
+use crate::work::job::{self, Job, JobKind};
+
+/// The maximum number of segments that one call of [`drop_next`] scans.
+const SCANNED_MAX: usize = 16;
+
+/// Drops a segment that is not dropped yet, and notifies the other domains.
+pub(crate) fn drop_one(txn: &mut Txn<'_>, segment: &Segment) {
+    let mut dropped = segment.clone();
+    dropped.enter(SegmentState::Dropped, txn.log_time);
+    data::derived::put(txn, &dropped);
+    if segment.state.is_open() {
+        flush::notify_data_node(txn, segment);
+    }
+    segment_event::publish(txn, SegmentEvent::Dropped(segment));
+}
+
+pub(crate) fn drop_segments(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    segments: &[SegmentId],
+) -> Result<DataReply, Rejection> {
+    check_exists(txn, collection)?;
+    check_count("segments", segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
+    let mut count = 0;
+    for id in segments {
+        let segment = segment::find(txn, collection, *id)?;
+        if segment.state != SegmentState::Dropped {
+            drop_one(txn, &segment);
+            count += 1;
+        }
+    }
+    Ok(DataReply::Dropped { count })
+}
+
+/// Starts a background job that drops the segments of a dropped collection or partition.
+pub(crate) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Option<PartitionId>) {
+    let has_any = segment::of_collection(txn, collection, SegmentId(0))
+        .next()
+        .is_some();
+    if !has_any {
+        return;
+    }
+    let (kind, part) = match partition {
+        Some(partition) => (JobKind::DropPartitionSegments, partition.0),
+        None => (JobKind::DropCollectionSegments, 0),
+    };
+    job::begin(
+        txn,
+        Job {
+            kind,
+            collection,
+            part,
+        },
+    );
+}
+
+/// Drops the next segment after `after`, in a collection or one of its partitions. Returns the id to continue
+/// after, or `None` at the end.
+pub(crate) fn drop_next(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    partition: Option<PartitionId>,
+    after: u64,
+) -> Option<u64> {
+    let mut last = None;
+    let mut found = None;
+    for segment in segment::of_collection(txn, collection, SegmentId(after)).take(SCANNED_MAX) {
+        last = Some(segment.id.0);
+        let is_selected = partition.is_none_or(|partition| segment.partition == partition);
+        if is_selected && segment.state != SegmentState::Dropped {
+            found = Some(segment);
+            break;
+        }
+    }
+    if let Some(segment) = found {
+        drop_one(txn, &segment);
+    }
+    last
+}
+
+/// Purges a batch of dropped segments whose retention time has passed.
+pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
+    let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |until| {
+        data::derived::dropped_until(txn, until)
+            .take(SEGMENTS_PER_COMMAND_MAX)
+            .collect()
+    });
+    for &(collection, id) in &expired {
+        let segment = segment::get(txn, collection, id).expect("the index refers to an existing segment");
+        segment_event::publish(txn, SegmentEvent::Purged(&segment));
+        data::derived::purge(txn, &segment);
+    }
+    DataReply::Purged {
+        count: expired.len() as u32,
+    }
+}

@@ -1,0 +1,110 @@
+//! Creates, alters and drops indexes.
+
+use quorate_state::truncated;
+
+use crate::catalog::{collection, name, properties};
+use crate::index::build::{self, begin};
+use crate::index::command::{AlterIndex, CreateIndex, DropIndex, IndexReply};
+use crate::index::definition::{self, FieldIndex, INDEXES};
+use crate::index::rules::{self, MetricType};
+use crate::object_id::{CollectionId, IndexId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::rejection::catalog::NameKind;
+use crate::rejection::index::{IndexConflict, IndexRule};
+use crate::txn::Txn;
+use crate::work::job::JobKind;
+
+impl FieldIndex {
+    /// Whether the command would create this index. Alterable parameters are ignored, so that a retried
+    /// create still succeeds after the index was altered.
+    fn is_same(&self, command: &CreateIndex, metric_type: Option<MetricType>) -> bool {
+        (self.index_type, self.metric_type) == (command.index_type, metric_type)
+            && rules::build_params(&self.params).eq(rules::build_params(&command.params))
+    }
+}
+
+pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexReply, Rejection> {
+    let collection = collection::describe(txn, &command.database, &command.collection)?;
+    let fields = &collection.schema.fields;
+    let field = fields.iter().find(|field| field.name == command.field);
+    let field = field.ok_or_else(|| Rejection::InvalidIndex {
+        name: truncated(&command.field),
+        rule: IndexRule::NoField,
+    })?;
+    let metric_type = rules::check(field, command.index_type, command.metric_type, &command.params)?;
+    let indexes = definition::of_collection(txn, collection.id);
+    let of_field = indexes.iter().find(|index| index.field_id == field.id);
+    let name = match (command.name.as_str(), of_field) {
+        ("", Some(index)) => index.name.as_str(),
+        ("", None) => field.name.as_str(),
+        (name, _) => name,
+    };
+    name::check(NameKind::Index, name)?;
+    let exists = |why| Rejection::IndexExists {
+        collection: truncated(&collection.name),
+        name: truncated(name),
+        why,
+    };
+    if let Some(index) = of_field {
+        return if index.name == name && index.is_same(command, metric_type) {
+            Ok(IndexReply::Created { id: index.id })
+        } else {
+            Err(exists(IndexConflict::FieldTaken))
+        };
+    }
+    if indexes.iter().any(|index| index.name == name) {
+        return Err(exists(IndexConflict::NameTaken));
+    }
+    let index = FieldIndex {
+        collection: collection.id,
+        id: IndexId(txn.next_id()),
+        name: name.to_owned(),
+        field_id: field.id,
+        field: field.name.clone(),
+        index_type: command.index_type,
+        metric_type,
+        params: command.params.clone(),
+        version: 1,
+        created_at: txn.log_time,
+    };
+    INDEXES.put(txn, (index.collection, index.id), &index);
+    begin(txn, JobKind::BuildIndex, index.collection, index.id);
+    Ok(IndexReply::Created { id: index.id })
+}
+
+pub(crate) fn alter(txn: &mut Txn<'_>, command: &AlterIndex) -> Result<IndexReply, Rejection> {
+    let mut index = definition::describe(txn, &command.database, &command.collection, &command.name)?;
+    rules::check_change(&command.set, &command.remove)?;
+    let params = properties::merge(&index.params, &command.set, &command.remove)?;
+    if params != index.params {
+        (index.params, index.version) = (params, index.version.wrapping_add(1));
+        INDEXES.put(txn, (index.collection, index.id), &index);
+    }
+    begin(txn, JobKind::BuildIndex, index.collection, index.id);
+    Ok(IndexReply::Altered)
+}
+
+pub(crate) fn drop_index(txn: &mut Txn<'_>, command: &DropIndex) -> Result<IndexReply, Rejection> {
+    let collection = collection::describe(txn, &command.database, &command.collection)?;
+    let index = definition::named(txn, &collection, &command.name);
+    if let Ok(index) = &index {
+        INDEXES.delete(txn, (index.collection, index.id));
+        build::end(txn, index);
+        begin(txn, JobKind::RemoveIndex, index.collection, index.id);
+    }
+    Ok(IndexReply::Dropped {
+        existed: index.is_ok(),
+    })
+}
+
+/// Drops the indexes of a dropped collection.
+pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
+    let indexes = definition::of_collection(txn, collection);
+    for index in &indexes {
+        INDEXES.delete(txn, (collection, index.id));
+        build::end(txn, index);
+    }
+    if !indexes.is_empty() {
+        begin(txn, JobKind::RemoveIndex, collection, build::ALL);
+    }
+}

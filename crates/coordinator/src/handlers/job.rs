@@ -1,0 +1,41 @@
+//! Runs the steps of background jobs.
+
+use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
+
+use super::{channel, drop_segments, load, session};
+use crate::data::flush;
+use crate::index::build;
+use crate::object_id::{IndexId, PartitionId};
+use crate::txn::Txn;
+use crate::work::job::{After, JOBS, Job, JobKind};
+
+/// Runs the next step. Returns whether the job is finished, or does not exist.
+pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
+    let Some(After(mut after)) = JOBS.get(txn, job.key()) else {
+        return true;
+    };
+    for _ in 0..JOB_STEP_OBJECTS_MAX {
+        let next = match job.kind {
+            JobKind::AdoptCollections => channel::adopt_next(txn, after),
+            JobKind::AdoptSessions => session::adopt_next(txn, after),
+            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.part, after),
+            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.part, after),
+            JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, after),
+            JobKind::DropPartitionSegments => {
+                let partition = Some(PartitionId(job.part));
+                drop_segments::drop_next(txn, job.collection, partition, after)
+            }
+            JobKind::SealSegments => flush::seal_next(txn, job.collection, job.part, after),
+            JobKind::FlushAll => flush::flush_next(txn, after),
+            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(job.part), after),
+            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(job.part), after),
+        };
+        let Some(next) = next else {
+            JOBS.delete(txn, job.key());
+            return true;
+        };
+        after = next;
+    }
+    JOBS.put(txn, job.key(), &After(after));
+    false
+}

@@ -1,0 +1,292 @@
+//! Loads and releases collections, and transfers their replicas between resource groups.
+
+use std::iter::repeat_n;
+
+use quorate_state::{ParameterRule, truncated};
+use quorate_types::limits::QUERY_REPLICAS_MAX;
+
+use crate::catalog::collection::{self, Collection};
+use crate::catalog::partition;
+use crate::data::segment;
+use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
+use crate::query::command::{LoadCollection, QueryReply, ReleaseCollection, TransferReplicas};
+use crate::query::group::{self, DEFAULT_RESOURCE_GROUP};
+use crate::query::handoff::{channel_of, leave, serve};
+use crate::query::load;
+use crate::query::load::{LOADS, Load, QueryReplica};
+use crate::query::partitions::LoadedPartitions;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::segment_state::SegmentState;
+use crate::txn::Txn;
+use crate::work;
+use crate::work::item::Work;
+use crate::work::job::{self, Job, JobKind};
+
+/// The work items for leading the shards of a replica.
+fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<Item = Work> + use<> {
+    let id = collection.id;
+    let shards = 0..collection.shards.len() as u32;
+    shards.map(move |shard| channel_of(id, replica, shard))
+}
+
+fn partitions(
+    txn: &Txn<'_>,
+    collection: &Collection,
+    names: &[String],
+) -> Result<Vec<PartitionId>, Rejection> {
+    let find = |name: &String| partition::find(txn, collection, name);
+    names.iter().map(find).collect()
+}
+
+pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryReply, Rejection> {
+    let collection = collection::describe(txn, &command.database, &command.collection)?;
+    let named = partitions(txn, &collection, &command.partitions)?;
+    let before = load::get(txn, collection.id);
+    let replicas = before.as_ref().map_or(&[][..], |load| &load.replicas);
+    let groups = wanted_groups(txn, command, replicas)?;
+
+    let mut selected = match &before {
+        Some(load) if !named.is_empty() => load.partitions.clone(),
+        None if !named.is_empty() => LoadedPartitions::Only(Vec::new()),
+        _ => LoadedPartitions::AllBut(Vec::new()),
+    };
+    for partition in named {
+        selected.set(partition, true);
+    }
+    let is_same = before.as_ref().is_some_and(|load| load.partitions == selected);
+    let load = Load {
+        collection: collection.id,
+        partitions: selected,
+        replicas: assign_groups(txn, replicas, groups),
+        since: before.as_ref().map_or(txn.log_time, |load| load.since),
+    };
+    put(txn, &collection, before.as_ref(), &load);
+    if !is_same {
+        reconcile(txn, &load);
+    }
+    Ok(QueryReply::Loaded {
+        replicas: load.replicas.len() as u32,
+    })
+}
+
+/// The resource group of each replica that the command asks for.
+fn wanted_groups(
+    txn: &Txn<'_>,
+    command: &LoadCollection,
+    replicas: &[QueryReplica],
+) -> Result<Vec<String>, Rejection> {
+    let named = &command.resource_groups;
+    let number = match command.replicas {
+        0 => replicas.len().max(named.len()).max(1),
+        number => number as usize,
+    };
+    if number > QUERY_REPLICAS_MAX {
+        let (min, max) = (0, QUERY_REPLICAS_MAX as u64);
+        return Err(Rejection::parameter(
+            "replicas",
+            ParameterRule::Range { min, max },
+        ));
+    }
+    if named.len() > number {
+        let max = number as u64;
+        return Err(Rejection::parameter(
+            "resource_groups",
+            ParameterRule::TooMany { max },
+        ));
+    }
+    let named: Vec<_> = named
+        .iter()
+        .map(|name| group::find(txn, name))
+        .collect::<Result<_, _>>()?;
+    if named.is_empty() {
+        let kept = replicas.iter().map(|replica| replica.resource_group.clone());
+        let default = repeat_n(DEFAULT_RESOURCE_GROUP.to_owned(), number);
+        return Ok(kept.chain(default).take(number).collect());
+    }
+    Ok(named.iter().cycle().take(number).cloned().collect())
+}
+
+/// Returns one replica for each entry of `groups`. Replicas that are already in a requested group stay, and
+/// the others are moved before new ones are created.
+fn assign_groups(txn: &mut Txn<'_>, before: &[QueryReplica], mut groups: Vec<String>) -> Vec<QueryReplica> {
+    let mut after = Vec::new();
+    let mut others = Vec::new();
+    for replica in before {
+        match groups.iter().position(|group| *group == replica.resource_group) {
+            Some(at) => {
+                groups.remove(at);
+                after.push(replica.clone());
+            }
+            None => others.push(replica.id),
+        }
+    }
+    let mut others = others.into_iter();
+    for resource_group in groups {
+        let id = others.next().unwrap_or_else(|| QueryReplicaId(txn.next_id()));
+        after.push(QueryReplica { id, resource_group });
+    }
+    after.sort_unstable_by_key(|replica| replica.id);
+    after
+}
+
+pub(crate) fn release(txn: &mut Txn<'_>, command: &ReleaseCollection) -> Result<QueryReply, Rejection> {
+    let collection = collection::describe(txn, &command.database, &command.collection)?;
+    let named = partitions(txn, &collection, &command.partitions)?;
+    let Some(mut load) = load::get(txn, collection.id) else {
+        return Ok(QueryReply::Released { existed: false });
+    };
+    let existed = named.is_empty() || named.iter().any(|id| load.partitions.has(*id));
+    for partition in &named {
+        load.partitions.set(*partition, false);
+    }
+    if named.is_empty() || load.partitions.is_none(collection.partitions) {
+        drop_collection(txn, &collection);
+    } else if existed {
+        LOADS.put(txn, collection.id, &load);
+        reconcile(txn, &load);
+    }
+    Ok(QueryReply::Released { existed })
+}
+
+pub(crate) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<QueryReply, Rejection> {
+    let wanted = command.replicas as usize;
+    if !(1..=QUERY_REPLICAS_MAX).contains(&wanted) {
+        let (min, max) = (1, QUERY_REPLICAS_MAX as u64);
+        return Err(Rejection::parameter(
+            "replicas",
+            ParameterRule::Range { min, max },
+        ));
+    }
+    let collection = collection::describe(txn, &command.database, &command.collection)?;
+    let (from, to) = (group::find(txn, &command.from)?, group::find(txn, &command.to)?);
+    let before = load::loaded(txn, &collection)?;
+    let available = before
+        .replicas
+        .iter()
+        .filter(|replica| replica.resource_group == from)
+        .count();
+    if available < wanted {
+        return Err(Rejection::ReplicasTooFew {
+            collection: truncated(&collection.name),
+            resource_group: from,
+            replicas: available as u64,
+        });
+    }
+    let mut after = before.clone();
+    let moved = after
+        .replicas
+        .iter_mut()
+        .filter(|replica| replica.resource_group == from);
+    for replica in moved.take(wanted) {
+        replica.resource_group.clone_from(&to);
+    }
+    put(txn, &collection, Some(&before), &after);
+    Ok(QueryReply::ReplicasTransferred)
+}
+
+/// Writes a load, and starts or stops the replicas that it adds or removes.
+fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after: &Load) {
+    let old_replicas = before.map_or(&[][..], |load| &load.replicas);
+    for replica in old_replicas {
+        group::count(txn, &replica.resource_group, -1);
+        if after.replica(replica.id).is_none() {
+            stop_replica(txn, collection, replica.id);
+        }
+    }
+    for replica in &after.replicas {
+        group::count(txn, &replica.resource_group, 1);
+        if !old_replicas.iter().any(|before| before.id == replica.id) {
+            for channel in channels(collection, replica.id) {
+                work::ensure(txn, channel, 1, 0);
+            }
+            begin(txn, JobKind::LoadReplicas, collection.id, replica.id);
+        }
+    }
+    LOADS.put(txn, collection.id, after);
+}
+
+/// Stops serving a replica.
+fn stop_replica(txn: &mut Txn<'_>, collection: &Collection, replica: QueryReplicaId) {
+    for channel in channels(collection, replica) {
+        work::retire(txn, channel);
+    }
+    begin(txn, JobKind::ReleaseReplicas, collection.id, replica);
+}
+
+/// Starts a background job for each replica that reconciles its segments with the load.
+fn reconcile(txn: &mut Txn<'_>, load: &Load) {
+    for replica in &load.replicas {
+        begin(txn, JobKind::LoadReplicas, load.collection, replica.id);
+    }
+}
+
+fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, replica: QueryReplicaId) {
+    let part = replica.0;
+    let job = Job {
+        kind,
+        collection,
+        part,
+    };
+    job::begin(txn, job);
+}
+
+/// Releases a collection, which is being dropped or released.
+pub(crate) fn drop_collection(txn: &mut Txn<'_>, collection: &Collection) {
+    let Some(load) = load::get(txn, collection.id) else {
+        return;
+    };
+    for replica in &load.replicas {
+        group::count(txn, &replica.resource_group, -1);
+        stop_replica(txn, collection, replica.id);
+    }
+    LOADS.delete(txn, collection.id);
+}
+
+/// Removes a dropped partition from the load. `collection` must no longer count it. Its segments leave
+/// service as they are dropped.
+pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: &Collection, partition: PartitionId) {
+    let Some(mut load) = load::get(txn, collection.id) else {
+        return;
+    };
+    load.partitions.remove_dropped(partition);
+    if load.partitions.is_none(collection.partitions) {
+        drop_collection(txn, collection);
+    } else {
+        LOADS.put(txn, collection.id, &load);
+    }
+}
+
+/// Reconciles the first segment after `after` with what a replica should serve. Returns its id, or `None` at
+/// the end.
+pub(crate) fn reconcile_next(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: u64,
+    after: u64,
+) -> Option<u64> {
+    let replica = QueryReplicaId(replica);
+    let load = load::get(txn, collection).filter(|load| load.replica(replica).is_some())?;
+    let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
+    // A replaced segment is in the dropped state. It leaves service with the segments that replace it.
+    if segment.state == SegmentState::Flushed {
+        if load.partitions.has(segment.partition) {
+            serve(txn, replica, &segment);
+        } else {
+            leave(txn, collection, replica, segment.id);
+        }
+    }
+    Some(segment.id.0)
+}
+
+/// Retires the first segment after `after` of a removed replica. Returns its id, or `None` at the end.
+pub(crate) fn release_next(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: u64,
+    after: u64,
+) -> Option<u64> {
+    let replica = QueryReplicaId(replica);
+    let (segment, _) = work::segments(txn, collection, replica, SegmentId(after)).next()?;
+    leave(txn, collection, replica, segment);
+    Some(segment.0)
+}

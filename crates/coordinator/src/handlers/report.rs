@@ -1,0 +1,98 @@
+//! Applies the reports of workers on their assignments.
+//!
+//! A report counts only if its session and epoch are live, and the worker still has the assignment. A stale
+//! report changes nothing, and is listed in the reply. Reports are idempotent.
+
+use quorate_types::Epoch;
+use quorate_types::limits::{FAILURE_BYTES_MAX, INDEX_FAILURES_MAX};
+
+use crate::index::build;
+use crate::object_id::{LeaseId, WorkerId};
+use crate::query::handoff;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::txn::Txn;
+use crate::work::command::{WorkReply, WorkReport, WorkStatus};
+use crate::work::item::Work;
+use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
+use crate::work::state::WorkState;
+use crate::{session, work};
+
+/// Applies the reports of one session.
+pub(crate) fn report(
+    txn: &mut Txn<'_>,
+    session: LeaseId,
+    epoch: Epoch,
+    reports: &[WorkReport],
+) -> Result<WorkReply, Rejection> {
+    let worker = session::require_live(txn, session, epoch)?.work_as;
+    let is_applied = |report: &WorkReport| {
+        worker
+            .and_then(|worker| apply_report(txn, worker, epoch, report))
+            .is_some()
+    };
+    let mut applied = Vec::with_capacity(reports.len());
+    applied.extend(reports.iter().map(is_applied));
+    let stale = (0u32..)
+        .zip(applied)
+        .filter(|(_, applied)| !applied)
+        .map(|(at, _)| at);
+    Ok(WorkReply::Reported {
+        stale: stale.collect(),
+    })
+}
+
+/// Applies one report. Returns `None` if it is stale.
+fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) -> Option<()> {
+    let work = report.work;
+    let mut assignment = ASSIGNMENTS.get(txn, (worker, work))?;
+    let before = WORK_ITEMS.get(txn, work)?;
+    let mut after = before.clone();
+    match &report.status {
+        WorkStatus::Held { generation } => {
+            (assignment.held_epoch, assignment.held_generation) = (epoch, *generation);
+            ASSIGNMENTS.put(txn, (worker, work), &assignment);
+            if !assignment.is_held(epoch) || assignment.release {
+                return Some(());
+            }
+            if work.kind().ends() {
+                return Some(());
+            }
+            after.held(work.kind().is_exclusive(), worker);
+        }
+        WorkStatus::Released => after.left(worker, txn.log_time),
+        WorkStatus::Failed { why } => {
+            fail(txn, worker, work, &before, why);
+            return Some(());
+        }
+        WorkStatus::Built(_) if !work.kind().ends() => return None,
+        WorkStatus::Built(built) if !build::is_within_limits(built) => {
+            let why = "the worker named too many files, or names that are too long";
+            fail(txn, worker, work, &before, why);
+            return Some(());
+        }
+        WorkStatus::Built(built) => {
+            let recorded = build::built(txn, work, built);
+            // The task ends even if its result is no longer needed.
+            work::update::finish(txn, work);
+            return recorded;
+        }
+    }
+    work::update::put(txn, work, Some(&before), after);
+    if matches!(report.status, WorkStatus::Held { .. }) {
+        handoff::on_loaded(txn, work);
+    }
+    Some(())
+}
+
+/// Records a failure, which starts a backoff. An index task is abandoned after too many failures.
+pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: Work, before: &WorkState, why: &str) {
+    let why = &why[..why.floor_char_boundary(FAILURE_BYTES_MAX)];
+    let mut after = before.clone();
+    after.failed(worker, why, txn.log_time);
+    let should_give_up = work.kind().ends() && after.failures >= INDEX_FAILURES_MAX;
+    if should_give_up && build::give_up(txn, work, why).is_some() {
+        work::update::finish(txn, work);
+    } else {
+        work::update::put(txn, work, Some(before), after);
+    }
+}

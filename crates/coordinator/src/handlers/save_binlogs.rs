@@ -1,0 +1,57 @@
+//! Records the binlogs and segment states that data nodes report.
+//!
+//! Only the channel's assigned worker, under its live epoch, can report on the channel's segments. A report
+//! is atomic and idempotent.
+
+use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
+
+use super::{drop_segments, segment_event};
+use crate::data::checkpoint::{consumes, reporting_worker};
+use crate::data::checks::{check_count, check_exists};
+use crate::data::command::{DataReply, SaveBinlogPaths};
+use crate::data::event::SegmentEvent;
+use crate::data::{self, binlog, flush, segment};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::segment_state::SegmentState;
+use crate::txn::Txn;
+
+pub(crate) fn save(txn: &mut Txn<'_>, command: &SaveBinlogPaths) -> Result<DataReply, Rejection> {
+    let &SaveBinlogPaths {
+        session,
+        epoch,
+        collection,
+        shard,
+        ref segments,
+    } = command;
+    check_count("segments", segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
+    for saved in segments {
+        binlog::check("segments.binlogs", &saved.binlogs)?;
+    }
+    let worker = reporting_worker(txn, session, epoch)?;
+    check_exists(txn, collection)?;
+    if !consumes(txn, worker, collection, shard) {
+        return Err(Rejection::ChannelNotHeld { collection, shard });
+    }
+    let mut gone = Vec::new();
+    for saved in segments {
+        let known = segment::get(txn, collection, saved.segment)
+            .filter(|segment| segment.shard == shard && segment.state != SegmentState::Dropped);
+        let Some(mut segment) = known else {
+            gone.push(saved.segment);
+            continue;
+        };
+        let before = segment.state;
+        segment.save(saved, txn.log_time)?;
+        data::derived::put(txn, &segment);
+        let is_flushed = segment.state == SegmentState::Flushed && before != segment.state;
+        if segment.state == SegmentState::Growing && segment.is_full() {
+            flush::seal(txn, segment);
+        } else if is_flushed && segment.rows == 0 {
+            // An empty segment needs no loading or indexing.
+            drop_segments::drop_one(txn, &segment);
+        } else if is_flushed {
+            segment_event::publish(txn, SegmentEvent::Flushed(&segment));
+        }
+    }
+    Ok(DataReply::Saved { gone })
+}

@@ -1,0 +1,365 @@
+//! Opens, closes and expires worker sessions.
+
+use quorate_state::{ParameterRule, ShapeRule, feature};
+use quorate_types::check_address;
+use quorate_types::limits::{
+    SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_BEFORE_LEVEL_5_MAX, SESSIONS_MAX, WORKER_CAPACITIES_MAX,
+    WORKER_TEXT_BYTES_MAX,
+};
+
+use crate::command::{CloseSession, OpenSession};
+use crate::lease::{self, LEASES};
+use crate::object_id::{LeaseId, WorkerId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::reply::CoordinatorReply as Reply;
+use crate::session::{self, BY_WORKER, SESSIONS, Session, Worker, WorkerKind};
+use crate::txn::Txn;
+use crate::work;
+
+impl Worker {
+    fn check(&self) -> Result<(), Rejection> {
+        if self.name.is_empty() {
+            return Err(Rejection::shape("worker.name", ShapeRule::Empty));
+        }
+        check_text("worker.name", &self.name)?;
+        check_text("worker.zone", &self.zone)?;
+        check_text("worker.resource_group", &self.resource_group)?;
+        if check_address(&self.address).is_err() {
+            return Err(Rejection::shape("worker.address", ShapeRule::Address));
+        }
+        if self.capacity.len() > WORKER_CAPACITIES_MAX {
+            let max = WORKER_CAPACITIES_MAX as u64;
+            return Err(Rejection::parameter(
+                "worker.capacity",
+                ParameterRule::TooMany { max },
+            ));
+        }
+        for unit in self.capacity.keys() {
+            if unit.is_empty() {
+                return Err(Rejection::shape("worker.capacity", ShapeRule::Empty));
+            }
+            check_text("worker.capacity", unit)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
+    if text.len() > WORKER_TEXT_BYTES_MAX {
+        let max = WORKER_TEXT_BYTES_MAX as u64;
+        return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
+    }
+    if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Rejection::shape(parameter, ShapeRule::Characters));
+    }
+    Ok(())
+}
+
+/// Opens a session, which fences the worker's previous one.
+pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
+    let OpenSession { worker, ttl_ms } = command;
+    worker.check()?;
+    if !(SESSION_TTL_MS_MIN..=SESSION_TTL_MS_MAX).contains(ttl_ms) {
+        let rule = ParameterRule::Range {
+            min: SESSION_TTL_MS_MIN,
+            max: SESSION_TTL_MS_MAX,
+        };
+        return Err(Rejection::parameter("ttl_ms", rule));
+    }
+    let replaced = BY_WORKER.get(txn, (worker.kind, &worker.name));
+    let sessions_max = if txn.counters.feature_level < feature::WORK {
+        SESSIONS_BEFORE_LEVEL_5_MAX
+    } else {
+        SESSIONS_MAX
+    };
+    if replaced.is_none() && txn.counts.sessions >= sessions_max as u64 {
+        return Err(Rejection::SessionLimit);
+    }
+
+    let mut work_as = None;
+    if let Some(old) = replaced {
+        work_as = remove(txn, old).and_then(|old| old.work_as);
+        lease::revoke(txn, old);
+    }
+    let id = lease::grant(txn, *ttl_ms).id;
+    if txn.counters.feature_level >= feature::WORK && worker.kind != WorkerKind::Proxy {
+        work_as = work_as.or(Some(WorkerId(id.0)));
+    }
+    let session = Session {
+        id,
+        epoch: txn.next_epoch(),
+        worker: worker.clone(),
+        ttl_ms: *ttl_ms,
+        opened_at: txn.log_time,
+        work_as,
+    };
+    if let Some(worker) = work_as {
+        work::worker::join(txn, worker, &session);
+    }
+    SESSIONS.put(txn, session.id, &session);
+    BY_WORKER.put(txn, (worker.kind, &worker.name), &session.id);
+    txn.counts.sessions += 1;
+    Ok(Reply::SessionOpened {
+        session: session.id,
+        epoch: session.epoch,
+        replaced,
+    })
+}
+
+/// Closes a session at its worker's request. A session that has already ended is rejected as fenced, so that
+/// a replaced worker finds out.
+pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, Rejection> {
+    let &CloseSession { session, epoch } = command;
+    if !session::is_live(txn, session, epoch) {
+        // Both numbers have been allocated, so such a session may have existed.
+        let existed = session.0 <= txn.counters.last_id && epoch.0 <= txn.counters.last_epoch && epoch.0 > 0;
+        return Err(if existed && !SESSIONS.has(txn, session) {
+            Rejection::SessionFenced { session, epoch }
+        } else {
+            Rejection::SessionNotFound { session, epoch }
+        });
+    }
+    end(txn, session);
+    lease::revoke(txn, session);
+    Ok(Reply::SessionClosed)
+}
+
+/// Removes the session of a lease, if there is one. The caller deletes the lease. The worker's assignments
+/// are reclaimed later.
+pub(crate) fn end(txn: &mut Txn<'_>, id: LeaseId) {
+    if let Some(worker) = remove(txn, id).and_then(|session| session.work_as) {
+        work::worker::leave(txn, worker);
+    }
+}
+
+fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
+    let session = SESSIONS.get(txn, id)?;
+    SESSIONS.delete(txn, id);
+    BY_WORKER.delete(txn, (session.worker.kind, &session.worker.name));
+    txn.counts.sessions -= 1;
+    Some(session)
+}
+
+/// Lets the first session after `after` accept assignments, unless it is a proxy's. Returns its id, or `None`
+/// at the end.
+pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
+    let after = SESSIONS.key(LeaseId(after));
+    let (_, mut session) = SESSIONS.scan(txn, SESSIONS.start(), Some(&after)).next()?;
+    if session.work_as.is_none() && session.worker.kind != WorkerKind::Proxy {
+        let worker = session.worker_id();
+        session.work_as = Some(worker);
+        work::worker::join(txn, worker, &session);
+        SESSIONS.put(txn, session.id, &session);
+    }
+    Some(session.id.0)
+}
+
+/// Ends the leases that expired at the leader, and their sessions. Skips unknown ids: two leaders may propose
+/// the same expiry, and a worker may close its session while the expiry is in flight.
+pub(crate) fn expire_leases(txn: &mut Txn<'_>, ids: &[LeaseId]) -> Result<Reply, Rejection> {
+    let mut count = 0;
+    for &id in ids {
+        if LEASES.has(txn, id) {
+            end(txn, id);
+            lease::revoke(txn, id);
+            count += 1;
+        }
+    }
+    Ok(Reply::LeasesExpired { count })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_state::PageRequest;
+    use quorate_types::Epoch;
+
+    use super::*;
+    use crate::command::CoordinatorCommand as Command;
+    use crate::fixture::{Log, check, open_session, worker};
+
+    fn close(session: u64, epoch: u64) -> Command {
+        Command::CloseSession(CloseSession {
+            session: LeaseId(session),
+            epoch: Epoch(epoch),
+        })
+    }
+
+    fn expire(ids: &[u64]) -> Command {
+        Command::ExpireLeases {
+            ids: ids.iter().copied().map(LeaseId).collect(),
+        }
+    }
+
+    fn open_with(change: impl Fn(&mut OpenSession)) -> Command {
+        let mut open = OpenSession {
+            worker: worker("q1"),
+            ttl_ms: 10_000,
+        };
+        change(&mut open);
+        Command::OpenSession(open)
+    }
+
+    #[test]
+    fn sessions_open_close_expire_and_fence() {
+        let one = || vec![open_session("q1")];
+        let two = || vec![open_session("q1"), open_session("q1")];
+        let fenced =
+            "session 2 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one";
+        check(vec![
+            (
+                "the first",
+                vec![],
+                open_session("q1"),
+                "SessionOpened { session: LeaseId(2), epoch: Epoch(1), replaced: None }",
+            ),
+            (
+                "another worker",
+                one(),
+                open_session("q2"),
+                "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: None }",
+            ),
+            (
+                "the same name, another kind",
+                one(),
+                open_with(|open| open.worker.kind = WorkerKind::Proxy),
+                "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: None }",
+            ),
+            (
+                "the same worker again",
+                one(),
+                open_session("q1"),
+                "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: Some(LeaseId(2)) }",
+            ),
+            ("closed", one(), close(2, 1), "SessionClosed"),
+            ("the older one is fenced", two(), close(2, 1), fenced),
+            ("the later one closes", two(), close(3, 2), "SessionClosed"),
+            (
+                "closed twice",
+                vec![open_session("q1"), close(2, 1)],
+                close(2, 1),
+                fenced,
+            ),
+            (
+                "expired",
+                vec![open_session("q1"), expire(&[2])],
+                close(2, 1),
+                fenced,
+            ),
+            (
+                "of the future",
+                one(),
+                close(9, 1),
+                "there is no session 9 with epoch 1",
+            ),
+            (
+                "of another epoch",
+                two(),
+                close(3, 1),
+                "there is no session 3 with epoch 1",
+            ),
+            (
+                "epoch 0",
+                vec![open_session("q1"), close(2, 1)],
+                close(2, 0),
+                "there is no session 2 with epoch 0",
+            ),
+            (
+                "unknown leases are skipped",
+                two(),
+                expire(&[2, 3, 3, 99]),
+                "LeasesExpired { count: 1 }",
+            ),
+        ]);
+    }
+
+    #[test]
+    fn worker_description_is_validated() {
+        let long = "x".repeat(256);
+        check(vec![
+            (
+                "no name",
+                vec![],
+                open_with(|o| o.worker.name.clear()),
+                "the parameter worker.name is empty",
+            ),
+            (
+                "a long name",
+                vec![],
+                open_with(|o| o.worker.name.clone_from(&long)),
+                "the parameter worker.name is longer than 255 bytes",
+            ),
+            (
+                "a space",
+                vec![],
+                open_with(|o| o.worker.zone = "zone a".into()),
+                "the parameter worker.zone may contain only visible ASCII characters, no spaces",
+            ),
+            (
+                "a control character",
+                vec![],
+                open_with(|o| o.worker.resource_group = "a\n".into()),
+                "the parameter worker.resource_group may contain only visible ASCII characters, no spaces",
+            ),
+            (
+                "no address",
+                vec![],
+                open_with(|o| o.worker.address.clear()),
+                "the parameter worker.address is not host:port",
+            ),
+            (
+                "too many capacities",
+                vec![],
+                open_with(|o| {
+                    o.worker.capacity = (0..65).map(|n| (n.to_string(), 1)).collect();
+                }),
+                "the parameter worker.capacity has more than 64 entries",
+            ),
+            (
+                "a capacity without a unit",
+                vec![],
+                open_with(|o| o.worker.capacity = [(String::new(), 1)].into()),
+                "the parameter worker.capacity is empty",
+            ),
+            (
+                "too short",
+                vec![],
+                open_with(|o| o.ttl_ms = 999),
+                "the parameter ttl_ms must be from 1000 to 86400000",
+            ),
+            (
+                "too long",
+                vec![],
+                open_with(|o| o.ttl_ms = u64::MAX),
+                "the parameter ttl_ms must be from 1000 to 86400000",
+            ),
+        ]);
+    }
+
+    #[test]
+    fn readers_see_sessions_and_leases() {
+        let mut log = Log::new();
+        for name in ["q2", "q1"] {
+            assert!(log.apply(&open_session(name)).is_ok());
+        }
+        let proxy = open_with(|open| (open.worker.kind, open.ttl_ms) = (WorkerKind::Proxy, 5_000));
+        assert!(log.apply(&proxy).is_ok());
+        let image = log.image();
+        let names = |kind| {
+            let page = image
+                .list_sessions(kind, &PageRequest::default())
+                .expect("a page");
+            page.items
+                .into_iter()
+                .map(|session| session.worker.name)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(names(None), ["q1", "q1", "q2"]);
+        assert_eq!(names(Some(WorkerKind::QueryNode)), ["q1", "q2"]);
+        assert_eq!(names(Some(WorkerKind::DataNode)), [""; 0]);
+        let ttls: Vec<_> = image.leases().map(|lease| (lease.id.0, lease.ttl_ms)).collect();
+        assert_eq!(ttls, [(2, 10_000), (3, 10_000), (4, 5_000)]);
+        assert!(image.session_is_live(LeaseId(3), Epoch(2)));
+        assert!(!image.session_is_live(LeaseId(3), Epoch(1)));
+        assert!(!image.session_is_live(LeaseId(9), Epoch(2)));
+    }
+}

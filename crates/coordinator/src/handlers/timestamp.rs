@@ -1,0 +1,66 @@
+//! Reserves time ranges for allocating timestamps.
+
+use quorate_state::ParameterRule;
+use quorate_types::Timestamp;
+
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::reply::CoordinatorReply as Reply;
+use crate::timestamp::{self, BOUND, Bound};
+use crate::txn::Txn;
+
+/// Reserves the time from the last bound up to `until_ms`.
+pub(crate) fn reserve(txn: &mut Txn<'_>, until_ms: u64) -> Result<Reply, Rejection> {
+    if until_ms > Timestamp::PHYSICAL_MS_MAX {
+        let rule = ParameterRule::Range {
+            min: 0,
+            max: Timestamp::PHYSICAL_MS_MAX,
+        };
+        return Err(Rejection::parameter("until_ms", rule));
+    }
+    let from_ms = timestamp::bound_ms(txn);
+    if until_ms <= from_ms {
+        return Ok(Reply::TimestampsReserved {
+            from_ms,
+            until_ms: from_ms,
+        });
+    }
+    BOUND.put(txn, (), &Bound(until_ms));
+    Ok(Reply::TimestampsReserved { from_ms, until_ms })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_state::feature;
+
+    use crate::command::CoordinatorCommand as Command;
+    use crate::fixture::{Log, format_outcome};
+
+    #[test]
+    fn reservations_are_consecutive_and_never_overlap() {
+        let mut log = Log::at_level(feature::WORK);
+        let reserve = |until_ms| Command::ReserveTimestamps { until_ms };
+
+        assert_eq!(log.image().timestamp_bound_ms(), 0);
+        let cases = [
+            (0, "TimestampsReserved { from_ms: 0, until_ms: 0 }", 0),
+            (500, "TimestampsReserved { from_ms: 0, until_ms: 500 }", 500),
+            (800, "TimestampsReserved { from_ms: 500, until_ms: 800 }", 800),
+            (800, "TimestampsReserved { from_ms: 800, until_ms: 800 }", 800),
+            (3, "TimestampsReserved { from_ms: 800, until_ms: 800 }", 800),
+            (
+                1 << 46,
+                "the parameter until_ms must be from 0 to 70368744177663",
+                800,
+            ),
+            (
+                (1 << 46) - 1,
+                "TimestampsReserved { from_ms: 800, until_ms: 70368744177663 }",
+                (1 << 46) - 1,
+            ),
+        ];
+        for (until_ms, want, bound_ms) in cases {
+            assert_eq!(format_outcome(log.apply(&reserve(until_ms))), want);
+            assert_eq!(log.image().timestamp_bound_ms(), bound_ms);
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Audits indexes: each flushed segment has one task or result for each index that needs building, and none
+//! for any other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_state::{Inconsistency, Rows, TableTag};
+
+use super::{build, definition};
+use crate::catalog::collection::Collection;
+use crate::data::segment;
+use crate::object_id::{CollectionId, IndexId, SegmentId};
+use crate::segment_state::SegmentState;
+use crate::work;
+use crate::work::item::{Work, WorkKind};
+use crate::work::job::{self, JobKind};
+
+/// Decodes a row of this domain, and returns its index or segment id. Returns `None` if it is invalid.
+pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
+    match TableTag::of(key)? {
+        TableTag::Index => definition::read(key, value).map(|index| index.id.0),
+        TableTag::SegmentIndex => {
+            let row = build::check(key, value)?;
+            let is_sorted = row.results.is_sorted_by(|a, b| a.index < b.index);
+            (is_sorted && !row.results.is_empty()).then_some(row.segment.0)
+        }
+        _ => None,
+    }
+}
+
+/// Checks all rows of the domain. `collections` must be all collections, in id order.
+pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), Inconsistency> {
+    let jobs: BTreeSet<_> = job::all(rows)
+        .map(|job| (job.kind, job.collection, job.part))
+        .collect();
+    let has_job = |kind, collection, index: IndexId| jobs.contains(&(kind, collection, index.0));
+    let (mut names, mut indexed_fields) = (BTreeSet::new(), BTreeSet::new());
+    let mut versions = BTreeMap::new();
+    // The tasks or results that must exist, except for those that a background job is still creating.
+    let mut expected = BTreeSet::new();
+    for index in definition::all(rows) {
+        let inconsistent = Inconsistency::Object {
+            what: "index",
+            id: index.id.0,
+        };
+        let at = collections.binary_search_by_key(&index.collection, |collection| collection.id);
+        let fields = at.map(|at| &collections[at].schema.fields);
+        let field_exists = fields.is_ok_and(|fields| {
+            let mut fields = fields.iter();
+            fields.any(|field| (field.id, &field.name) == (index.field_id, &index.field))
+        });
+        let is_unique = names.insert((index.collection, index.name.clone()))
+            && indexed_fields.insert((index.collection, index.field_id));
+        if !field_exists || !is_unique {
+            return Err(inconsistent);
+        }
+        versions.insert((index.collection, index.id), index.version);
+        if !has_job(JobKind::BuildIndex, index.collection, index.id) {
+            let segments = segment::of_collection(rows, index.collection, SegmentId(0));
+            let built = segments.filter(|segment| {
+                segment.state == SegmentState::Flushed && build::needs_build(&index, segment)
+            });
+            expected.extend(built.map(|segment| (index.collection, segment.id, index.id)));
+        }
+    }
+    // Segments are looked up only while a background job is running, because this visits every result in the
+    // state.
+    let mut changing = BTreeSet::new();
+    let mut check_one = |collection: CollectionId, segment: SegmentId, index: IndexId| {
+        let is_being_dropped = || {
+            has_job(JobKind::RemoveIndex, collection, index)
+                || has_job(JobKind::RemoveIndex, collection, build::ALL)
+        };
+        let is_being_built = || {
+            let segment = segment::get(rows, collection, segment);
+            has_job(JobKind::BuildIndex, collection, index)
+                && versions.contains_key(&(collection, index))
+                && segment.is_some_and(|segment| segment.state == SegmentState::Flushed)
+        };
+        let key = (collection, segment, index);
+        let is_valid =
+            expected.remove(&key) || (changing.insert(key) && (is_being_dropped() || is_being_built()));
+        is_valid.then_some(()).ok_or(Inconsistency::Object {
+            what: "an index of segment",
+            id: segment.0,
+        })
+    };
+    for (collection, row) in build::all(rows) {
+        for result in row.results {
+            check_one(collection, row.segment, result.index)?;
+            let is_version_valid = has_job(JobKind::BuildIndex, collection, result.index)
+                || versions
+                    .get(&(collection, result.index))
+                    .is_none_or(|version| *version == result.version);
+            if !is_version_valid {
+                let what = "the version of an index of segment";
+                let id = row.segment.0;
+                return Err(Inconsistency::Object { what, id });
+            }
+        }
+    }
+    for (task, work_state) in work::of_kind(rows, WorkKind::IndexTask) {
+        if let (
+            false,
+            Work::IndexTask {
+                collection,
+                segment,
+                index,
+            },
+        ) = (work_state.retired, task)
+        {
+            check_one(collection, segment, index)?;
+        }
+    }
+    match expected.first() {
+        Some((_, segment, _)) => Err(Inconsistency::Object {
+            what: "the missing index of segment",
+            id: segment.0,
+        }),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,308 @@
+//! Index builds: one task for each segment and index, and its result.
+//!
+//! A segment gets its tasks when it is flushed. A background job creates them for an index that is added
+//! later. Dropping a segment or an index removes its tasks and results. Tasks are ordinary work items, which
+//! the planner assigns.
+
+use quorate_format::v1;
+use quorate_format::v1::index_result::Outcome as StoredOutcome;
+use quorate_state::{FixedKey, Rows, Table, TableTag, stored_enum, stored_row, stored_struct};
+use quorate_types::limits::{INDEX_FILE_BYTES_MAX, INDEX_FILES_MAX, INDEX_ROWS_MIN};
+
+use super::definition::{self, FieldIndex};
+use crate::data::event::SegmentEvent;
+use crate::data::segment::{self, Segment};
+use crate::object_id::{CollectionId, IndexId, SegmentId};
+use crate::query::handoff::index_changed;
+use crate::segment_state::SegmentState;
+use crate::txn::Txn;
+use crate::work;
+use crate::work::command::BuiltIndex;
+use crate::work::item::{Work, WorkKind};
+use crate::work::job::{self, Job, JobKind};
+
+const RESULTS: Table<(CollectionId, SegmentId), Results> = Table::new(TableTag::SegmentIndex);
+
+/// Selects all indexes of a collection.
+pub(crate) const ALL: IndexId = IndexId(0);
+
+/// The priority of segments that already existed when an index was created or altered.
+const BACKLOG: u32 = 0;
+/// The priority of newly written segments. They go first because they are few, and are searched without an
+/// index until then.
+const FRESH: u32 = 1;
+
+/// The build results of one segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Results {
+    pub(crate) segment: SegmentId,
+    /// In order of index id.
+    pub(crate) results: Vec<IndexResult>,
+}
+
+/// The result of building one index for one segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IndexResult {
+    /// The index.
+    pub index: IndexId,
+    /// The version of the index that the segment's query nodes were last told to load.
+    pub version: u32,
+    /// Whether the build succeeded.
+    pub outcome: IndexOutcome,
+}
+
+/// How an index build ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IndexOutcome {
+    /// The index was built.
+    Built(BuiltIndex),
+    /// The build failed too often, and was abandoned.
+    GivenUp {
+        /// The worker's message for the last failure.
+        why: String,
+    },
+}
+
+stored_row! {
+    Results <=> v1::SegmentIndexRow { results }
+    key (CollectionId, SegmentId) = (_, segment) => [segment];
+}
+
+stored_struct! {
+    IndexResult <=> v1::IndexResult { version, outcome; index_id: index }
+}
+
+stored_enum! {
+    IndexOutcome <=> StoredOutcome {
+        Built(built) <=> Built(built);
+        GivenUp { why } <=> GivenUp(why);
+    }
+}
+
+/// Whether the segment needs a build. As in Milvus, small segments do not, because they are searched as fast
+/// without an index.
+pub(crate) fn needs_build(index: &FieldIndex, segment: &Segment) -> bool {
+    index.index_type.needs_build() && segment.rows >= INDEX_ROWS_MIN
+}
+
+/// Starts a background job for an index, or for [`ALL`].
+pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, index: IndexId) {
+    let part = index.0;
+    job::begin(
+        txn,
+        Job {
+            kind,
+            collection,
+            part,
+        },
+    );
+}
+
+/// Cancels the background job that creates the tasks of an index.
+pub(crate) fn end(txn: &mut Txn<'_>, index: &FieldIndex) {
+    let (kind, collection, part) = (JobKind::BuildIndex, index.collection, index.id.0);
+    job::end(
+        txn,
+        Job {
+            kind,
+            collection,
+            part,
+        },
+    );
+}
+
+/// Removes the tasks and results of dropped segments, and creates tasks for new ones.
+pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
+    let (gone, new): (&[Segment], &[Segment]) = match event {
+        SegmentEvent::Flushed(segment) => (&[], std::slice::from_ref(segment)),
+        SegmentEvent::Dropped(segment) => (std::slice::from_ref(segment), &[]),
+        SegmentEvent::Compacted { inputs, outputs } => (inputs, outputs),
+        SegmentEvent::Purged(_) => (&[], &[]),
+    };
+    for segment in gone {
+        remove_builds(txn, segment.collection, segment.id, ALL);
+    }
+    let Some(first) = new.first() else {
+        return;
+    };
+    for index in definition::of_collection(txn, first.collection) {
+        for segment in new {
+            schedule_build(txn, &index, segment, FRESH);
+        }
+    }
+}
+
+/// Creates a build task for a segment, unless the index is built or has a task. An abandoned build is
+/// retried.
+fn schedule_build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, priority: u32) {
+    if !needs_build(index, segment) {
+        return;
+    }
+    let (collection, segment_id) = (segment.collection, segment.id);
+    let mut results = results(txn, collection, segment_id);
+    if let Ok(at) = results.binary_search_by_key(&index.id, |result| result.index) {
+        if matches!(results[at].outcome, IndexOutcome::Built(_)) {
+            if results[at].version != index.version {
+                results[at].version = index.version;
+                put(txn, collection, segment_id, results);
+                index_changed(txn, collection, segment_id);
+            }
+            return;
+        }
+        results.remove(at);
+        put(txn, collection, segment_id, results);
+    }
+    let task = Work::IndexTask {
+        collection,
+        segment: segment_id,
+        index: index.id,
+    };
+    if work::work_state(txn, task).is_none() {
+        work::ensure(txn, task, segment.rows, priority);
+    }
+}
+
+/// Schedules the build for the first segment after `after`. Returns its id, or `None` at the end.
+pub(crate) fn build_next(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    index: IndexId,
+    after: u64,
+) -> Option<u64> {
+    let index = definition::get(txn, collection, index)?;
+    let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
+    if segment.state == SegmentState::Flushed {
+        schedule_build(txn, &index, &segment, BACKLOG);
+    }
+    Some(segment.id.0)
+}
+
+/// Whether a result is within the limits on its file names. A worker that reports thousands of files is
+/// faulty.
+pub(crate) fn is_within_limits(built: &BuiltIndex) -> bool {
+    let is_short = |file: &String| file.len() <= INDEX_FILE_BYTES_MAX;
+    built.files.len() <= INDEX_FILES_MAX && built.files.iter().all(is_short)
+}
+
+/// Records the result of a task. Returns `None` if its index or its segment has been dropped.
+pub(crate) fn built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) -> Option<()> {
+    let (collection, segment) = record(txn, task, IndexOutcome::Built(built.clone()))?;
+    index_changed(txn, collection, segment);
+    Some(())
+}
+
+/// Records that a task was abandoned after too many failures. Returns `None` if it is not a task of an
+/// existing index and segment.
+pub(crate) fn give_up(txn: &mut Txn<'_>, task: Work, why: &str) -> Option<()> {
+    record(txn, task, IndexOutcome::GivenUp { why: why.to_owned() }).map(drop)
+}
+
+fn record(txn: &mut Txn<'_>, task: Work, outcome: IndexOutcome) -> Option<(CollectionId, SegmentId)> {
+    let Work::IndexTask {
+        collection,
+        segment,
+        index,
+    } = task
+    else {
+        return None;
+    };
+    let version = definition::get(txn, collection, index)?.version;
+    segment::get(txn, collection, segment).filter(|segment| segment.state == SegmentState::Flushed)?;
+    let mut results = results(txn, collection, segment);
+    let at = results.partition_point(|result| result.index < index);
+    let result = IndexResult {
+        index,
+        version,
+        outcome,
+    };
+    results.insert(at, result);
+    put(txn, collection, segment, results);
+    Some((collection, segment))
+}
+
+/// Removes a segment's results and retires its tasks, for one index or for [`ALL`].
+fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) {
+    let is_selected = |id: IndexId| index == ALL || index == id;
+    let tasks: Vec<_> = work::of_scope(txn, WorkKind::IndexTask, collection, segment.0)
+        .map(|(task, _)| task)
+        .filter(|task| is_selected(IndexId(task.parts().2)))
+        .collect();
+    for task in tasks {
+        work::retire(txn, task);
+    }
+    let before = results(txn, collection, segment);
+    let mut after = before.clone();
+    after.retain(|result| !is_selected(result.index));
+    if after.len() < before.len() {
+        put(txn, collection, segment, after);
+        if index != ALL {
+            index_changed(txn, collection, segment);
+        }
+    }
+}
+
+/// Removes the tasks and results of an index, or of [`ALL`], from the first segment after `after` that has
+/// any. Returns its id, or `None` at the end.
+pub(crate) fn remove_next(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    index: IndexId,
+    after: u64,
+) -> Option<u64> {
+    let after = SegmentId(after);
+    let result = RESULTS
+        .scan(
+            txn,
+            RESULTS.prefix(collection),
+            Some(&RESULTS.key((collection, after))),
+        )
+        .next()
+        .map(|(_, results)| results.segment.0);
+    let last = Work::IndexTask {
+        collection,
+        segment: after,
+        index: IndexId(u64::MAX),
+    };
+    let task = work::next_after(txn, last).map(|task| task.parts().1);
+    let next = result.into_iter().chain(task).min()?;
+    remove_builds(txn, collection, SegmentId(next), index);
+    Some(next)
+}
+
+/// The build results of a segment, in order of index id.
+pub(crate) fn results(rows: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
+    RESULTS
+        .get(rows, (collection, segment))
+        .map_or_else(Vec::new, |row| row.results)
+}
+
+fn put(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, results: Vec<IndexResult>) {
+    if results.is_empty() {
+        RESULTS.delete(txn, (collection, segment));
+    } else {
+        RESULTS.put(txn, (collection, segment), &Results { segment, results });
+    }
+}
+
+/// All results, ordered by collection and segment.
+pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Results)> + use<'_, R> {
+    RESULTS.scan(rows, RESULTS.start(), None).map(|(key, results)| {
+        let (collection, _) = CollectionId::read(&key[1..]).expect("a key has its parts");
+        (collection, results)
+    })
+}
+
+/// Decodes a row of the results table.
+pub(crate) fn check(key: &[u8], value: &[u8]) -> Option<Results> {
+    RESULTS.decode(key, value)
+}
+
+/// The key of a segment's results, which is also its position in listings.
+pub(crate) fn results_key(collection: CollectionId, segment: SegmentId) -> Vec<u8> {
+    RESULTS.key((collection, segment))
+}
+
+/// The key prefix of a collection's results.
+pub(crate) fn results_prefix(collection: CollectionId) -> Vec<u8> {
+    RESULTS.prefix(collection)
+}

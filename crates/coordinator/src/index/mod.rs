@@ -1,0 +1,19 @@
+//! The index coordinator: the indexes of collections, and their builds for every segment.
+//!
+//! For each index, every flushed segment has a result, has one task, or needs no build. A result is recorded
+//! once, in the transaction that ends its task. A failed build is retried with backoff. After
+//! [`INDEX_FAILURES_MAX`](quorate_types::limits::INDEX_FAILURES_MAX) failures it is abandoned and reported as
+//! failed, until the index is altered. Newly written segments are indexed before the backlog of a new index,
+//! so that a large collection does not delay others.
+//!
+//! `rules` validates indexes against fields, `definition` stores them, `build` keeps the tasks and results,
+//! and `progress` serves reads.
+
+pub(crate) mod audit;
+pub(crate) mod build;
+pub(crate) mod command;
+pub(crate) mod definition;
+pub(crate) mod progress;
+pub(crate) mod rules;
+#[cfg(test)]
+mod tests;

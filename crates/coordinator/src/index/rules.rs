@@ -1,0 +1,539 @@
+//! Validates the type, metric and parameters of an index against its field.
+//!
+//! As in Milvus (`internal/util/indexparamcheck` of 2.5, `pkg/util/indexparams`), each index type supports
+//! certain field types, metrics and bounded parameters. One table here lists them all. Unknown parameters are
+//! rejected, whereas Milvus ignores most of them. GPU indexes are not supported, and the index nodes choose
+//! what AUTOINDEX means.
+
+use quorate_state::{ParameterRule, ShapeRule, codes, truncated};
+use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
+
+use crate::catalog::properties::{self, Properties};
+use crate::catalog::schema::{DataType, Field};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::rejection::index::IndexRule;
+
+codes! {
+    /// The type of an index. The API uses these names, which are Milvus'.
+    IndexType {
+        AutoIndex = 1 => "AUTOINDEX",
+        Flat = 2 => "FLAT",
+        IvfFlat = 3 => "IVF_FLAT",
+        IvfSq8 = 4 => "IVF_SQ8",
+        IvfPq = 5 => "IVF_PQ",
+        Hnsw = 6 => "HNSW",
+        DiskAnn = 7 => "DISKANN",
+        Scann = 8 => "SCANN",
+        BinFlat = 20 => "BIN_FLAT",
+        BinIvfFlat = 21 => "BIN_IVF_FLAT",
+        SparseInverted = 30 => "SPARSE_INVERTED_INDEX",
+        SparseWand = 31 => "SPARSE_WAND",
+        Inverted = 40 => "INVERTED",
+        StlSort = 41 => "STL_SORT",
+        Trie = 42 => "Trie",
+        Bitmap = 43 => "BITMAP",
+    }
+}
+
+codes! {
+    /// The distance metric for vectors. The API uses these names, which are Milvus'.
+    MetricType {
+        L2 = 1 => "L2",
+        Ip = 2 => "IP",
+        Cosine = 3 => "COSINE",
+        Bm25 = 4 => "BM25",
+        Hamming = 10 => "HAMMING",
+        Jaccard = 11 => "JACCARD",
+        Substructure = 12 => "SUBSTRUCTURE",
+        Superstructure = 13 => "SUPERSTRUCTURE",
+    }
+}
+
+impl IndexType {
+    /// Whether the type needs a build. A flat index is just the vectors.
+    pub(crate) fn needs_build(self) -> bool {
+        !matches!(self, Self::Flat | Self::BinFlat)
+    }
+}
+
+/// The values that a parameter may have.
+#[derive(Debug, Clone, Copy)]
+enum Allowed {
+    /// An integer in this inclusive range.
+    Integer(u64, u64),
+    /// A number from 0 to this maximum.
+    Number(f64),
+    Boolean,
+    Text,
+    /// One of these strings. Any other is rejected with this rule.
+    OneOf(&'static [&'static str], IndexRule),
+}
+
+type Params = &'static [(&'static str, Allowed)];
+
+/// The rules of an index type for some field types.
+struct Kind {
+    index_type: IndexType,
+    fits: fn(&Field) -> bool,
+    /// The first is the default. Empty for scalar indexes.
+    metrics: &'static [MetricType],
+    params: Params,
+    /// The required parameters.
+    required: &'static [&'static str],
+}
+
+/// The parameters that affect only how an index is served, and so can change without a rebuild. Every index
+/// accepts them.
+const SERVING: Params = &[
+    ("mmap.enabled", Allowed::Boolean),
+    ("indexoffsetcache.enabled", Allowed::Boolean),
+];
+
+const NLIST: (&str, Allowed) = ("nlist", Allowed::Integer(1, 65_536));
+const INT_MAX: u64 = i32::MAX as u64;
+const JSON_TYPES: &[&str] = &["BOOL", "DOUBLE", "VARCHAR"];
+const SPARSE_ALGORITHMS: &[&str] = &["DAAT_MAXSCORE", "DAAT_WAND", "TAAT_NAIVE"];
+
+const DENSE: &[MetricType] = &[MetricType::Cosine, MetricType::L2, MetricType::Ip];
+const SPARSE: &[MetricType] = &[MetricType::Ip, MetricType::Bm25];
+const BINARY: &[MetricType] = &[MetricType::Hamming, MetricType::Jaccard];
+const BINARY_FLAT: &[MetricType] = &[
+    MetricType::Hamming,
+    MetricType::Jaccard,
+    MetricType::Substructure,
+    MetricType::Superstructure,
+];
+
+const SPARSE_PARAMS: Params = &[
+    ("drop_ratio_build", Allowed::Number(1.0)),
+    ("bm25_k1", Allowed::Number(3.0)),
+    ("bm25_b", Allowed::Number(1.0)),
+    (
+        "inverted_index_algo",
+        Allowed::OneOf(SPARSE_ALGORITHMS, IndexRule::SparseAlgorithm),
+    ),
+];
+
+const fn kind(
+    index_type: IndexType,
+    fits: fn(&Field) -> bool,
+    metrics: &'static [MetricType],
+    params: Params,
+) -> Kind {
+    Kind {
+        index_type,
+        fits,
+        metrics,
+        params,
+        required: &[],
+    }
+}
+
+const KINDS: &[Kind] = &[
+    kind(IndexType::AutoIndex, is_dense_or_int8, DENSE, &[]),
+    kind(IndexType::AutoIndex, is_binary, BINARY, &[]),
+    kind(IndexType::AutoIndex, is_sparse, SPARSE, &[]),
+    kind(IndexType::AutoIndex, is_plain, &[], &[]),
+    kind(IndexType::Flat, is_dense, DENSE, &[]),
+    kind(IndexType::IvfFlat, is_dense, DENSE, &[NLIST]),
+    kind(IndexType::IvfSq8, is_dense, DENSE, &[NLIST]),
+    Kind {
+        required: &["m"],
+        ..kind(
+            IndexType::IvfPq,
+            is_dense,
+            DENSE,
+            &[
+                NLIST,
+                ("m", Allowed::Integer(1, 65_536)),
+                ("nbits", Allowed::Integer(1, 16)),
+            ],
+        )
+    },
+    kind(
+        IndexType::Hnsw,
+        is_dense_or_int8,
+        DENSE,
+        &[
+            ("M", Allowed::Integer(2, 2_048)),
+            ("efConstruction", Allowed::Integer(1, INT_MAX)),
+        ],
+    ),
+    kind(
+        IndexType::DiskAnn,
+        is_dense,
+        DENSE,
+        &[
+            ("max_degree", Allowed::Integer(1, 512)),
+            ("search_list_size", Allowed::Integer(1, INT_MAX)),
+        ],
+    ),
+    kind(
+        IndexType::Scann,
+        is_dense,
+        DENSE,
+        &[NLIST, ("with_raw_data", Allowed::Boolean)],
+    ),
+    kind(IndexType::BinFlat, is_binary, BINARY_FLAT, &[]),
+    kind(IndexType::BinIvfFlat, is_binary, BINARY, &[NLIST]),
+    kind(IndexType::SparseInverted, is_sparse, SPARSE, SPARSE_PARAMS),
+    kind(IndexType::SparseWand, is_sparse, SPARSE, SPARSE_PARAMS),
+    kind(IndexType::Inverted, is_plain, &[], &[]),
+    Kind {
+        required: &["json_path", "json_cast_type"],
+        ..kind(
+            IndexType::Inverted,
+            is_json,
+            &[],
+            &[
+                ("json_path", Allowed::Text),
+                ("json_cast_type", Allowed::OneOf(JSON_TYPES, IndexRule::JsonType)),
+            ],
+        )
+    },
+    kind(IndexType::StlSort, is_number, &[], &[]),
+    kind(IndexType::Trie, is_text, &[], &[]),
+    kind(IndexType::Bitmap, has_few_values, &[], &[]),
+];
+
+fn is_dense(field: &Field) -> bool {
+    use DataType::{BFloat16Vector, Float16Vector, FloatVector};
+    matches!(field.data_type, FloatVector | Float16Vector | BFloat16Vector)
+}
+
+fn is_dense_or_int8(field: &Field) -> bool {
+    is_dense(field) || field.data_type == DataType::Int8Vector
+}
+
+fn is_binary(field: &Field) -> bool {
+    field.data_type == DataType::BinaryVector
+}
+
+fn is_sparse(field: &Field) -> bool {
+    field.data_type == DataType::SparseFloatVector
+}
+
+fn is_json(field: &Field) -> bool {
+    field.data_type == DataType::Json
+}
+
+fn is_text(field: &Field) -> bool {
+    field.data_type == DataType::VarChar
+}
+
+fn is_number(field: &Field) -> bool {
+    field.data_type.is_element() && !matches!(field.data_type, DataType::Bool | DataType::VarChar)
+}
+
+/// A scalar other than JSON, or an array of them.
+fn is_plain(field: &Field) -> bool {
+    field.data_type.is_element() || field.data_type == DataType::Array
+}
+
+/// Whether the field can have few distinct values, as a bitmap index needs. A primary key cannot.
+fn has_few_values(field: &Field) -> bool {
+    let value_type = field.element_type.unwrap_or(field.data_type);
+    let is_float = matches!(value_type, DataType::Float | DataType::Double);
+    is_plain(field) && !is_float && !field.primary_key
+}
+
+fn invalid(name: &str, rule: IndexRule) -> Rejection {
+    Rejection::InvalidIndex {
+        name: truncated(name),
+        rule,
+    }
+}
+
+/// Validates an index for a field, and returns its metric.
+pub(crate) fn check(
+    field: &Field,
+    index_type: IndexType,
+    metric: Option<MetricType>,
+    params: &Properties,
+) -> Result<Option<MetricType>, Rejection> {
+    let kind = KINDS
+        .iter()
+        .find(|kind| kind.index_type == index_type && (kind.fits)(field))
+        .ok_or_else(|| invalid(&field.name, IndexRule::FieldType))?;
+    if metric.is_some_and(|metric| !kind.metrics.contains(&metric)) {
+        return Err(invalid(&field.name, IndexRule::Metric));
+    }
+    if index_type == IndexType::Scann && !field.dimension.is_multiple_of(2) {
+        return Err(invalid(&field.name, IndexRule::OddDimension));
+    }
+    check_each("params", params, |key| {
+        let known = kind.params.iter().chain(SERVING);
+        find(known, key).ok_or(IndexRule::UnknownParameter)
+    })?;
+    if let Some(missing) = kind.required.iter().find(|key| !params.contains_key(**key)) {
+        return Err(invalid(missing, IndexRule::MissingParameter));
+    }
+    let parts = params.get("m").and_then(|parts| parts.parse::<u32>().ok());
+    if parts.is_some_and(|parts| !field.dimension.is_multiple_of(parts)) {
+        return Err(invalid("m", IndexRule::Divisor));
+    }
+    Ok(metric.or(kind.metrics.first().copied()))
+}
+
+/// Rejects a change to any parameter that needs a rebuild.
+pub(crate) fn check_change(set: &Properties, remove: &[String]) -> Result<(), Rejection> {
+    let serving = |key: &str| find(SERVING.iter(), key).ok_or(IndexRule::Fixed);
+    for key in remove {
+        serving(key).map_err(|rule| invalid(key, rule))?;
+    }
+    check_each("set", set, serving)
+}
+
+/// The parameters that cannot be altered, which decide whether two indexes are the same.
+pub(crate) fn build_params(params: &Properties) -> impl Iterator<Item = (&String, &String)> {
+    params
+        .iter()
+        .filter(|(key, _)| find(SERVING.iter(), key).is_none())
+}
+
+fn find<'a>(mut among: impl Iterator<Item = &'a (&'static str, Allowed)>, key: &str) -> Option<Allowed> {
+    among
+        .find(|(known, _)| *known == key)
+        .map(|(_, allowed)| *allowed)
+}
+
+fn check_each(
+    parameter: &str,
+    params: &Properties,
+    allowed: impl Fn(&str) -> Result<Allowed, IndexRule>,
+) -> Result<(), Rejection> {
+    if params.len() > PROPERTIES_MAX {
+        let max = PROPERTIES_MAX as u64;
+        return Err(Rejection::parameter(parameter, ParameterRule::TooMany { max }));
+    }
+    for (key, value) in params {
+        let allowed = allowed(key).map_err(|rule| invalid(key, rule))?;
+        check_value(&format!("{parameter}.{key}"), value, allowed)?;
+    }
+    Ok(())
+}
+
+fn check_value(parameter: &str, value: &str, allowed: Allowed) -> Result<(), Rejection> {
+    if value.len() > PROPERTY_VALUE_BYTES_MAX {
+        let max = PROPERTY_VALUE_BYTES_MAX as u64;
+        return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
+    }
+    let range = |min, max| Rejection::parameter(parameter, ParameterRule::Range { min, max });
+    match allowed {
+        Allowed::Integer(min, max) => {
+            let number = value.parse::<u64>().ok();
+            let fits = number.is_some_and(|number| (min..=max).contains(&number));
+            fits.then_some(()).ok_or_else(|| range(min, max))
+        }
+        Allowed::Number(max) => {
+            let number = value.parse::<f64>().ok();
+            let fits = number.is_some_and(|number| (0.0..=max).contains(&number));
+            fits.then_some(()).ok_or_else(|| range(0, max as u64))
+        }
+        Allowed::Boolean => {
+            let fits = properties::parse_bool(value).is_some();
+            fits.then_some(())
+                .ok_or_else(|| Rejection::shape(parameter, ShapeRule::Boolean))
+        }
+        Allowed::Text if value.is_empty() => Err(Rejection::shape(parameter, ShapeRule::Empty)),
+        Allowed::OneOf(words, rule) if !words.contains(&value) => Err(invalid(parameter, rule)),
+        Allowed::Text | Allowed::OneOf(..) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn field(data_type: DataType) -> Field {
+        let mut field = Field::new("f", data_type);
+        field.dimension = if data_type.is_vector() { 8 } else { 0 };
+        field
+    }
+
+    #[test]
+    fn every_index_type_has_its_fields_metrics_and_parameters() {
+        use DataType::{
+            Array, BinaryVector, Bool, Double, FloatVector, Int8Vector, Int64, Json, SparseFloatVector,
+            VarChar,
+        };
+        use IndexType::{
+            AutoIndex, BinFlat, BinIvfFlat, Bitmap, DiskAnn, Flat, Hnsw, Inverted, IvfFlat, IvfPq, IvfSq8,
+            Scann, SparseInverted, SparseWand, StlSort, Trie,
+        };
+        const OF: &str = "the index is not valid, \"f\": this index type does not support this field";
+        let with_metric = |metric: &str| format!("Some({metric})");
+        let named = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
+        type Given<'a> = &'a [(&'a str, &'a str)];
+        let cases: Vec<(DataType, IndexType, Given<'_>, String)> = vec![
+            (FloatVector, AutoIndex, &[], with_metric("Cosine")),
+            (FloatVector, Flat, &[], with_metric("Cosine")),
+            (FloatVector, IvfFlat, &[("nlist", "65536")], with_metric("Cosine")),
+            (
+                FloatVector,
+                IvfSq8,
+                &[("nlist", "0")],
+                "the parameter params.nlist must be from 1 to 65536".into(),
+            ),
+            (
+                FloatVector,
+                IvfSq8,
+                &[("nlist", "many")],
+                "the parameter params.nlist must be from 1 to 65536".into(),
+            ),
+            (
+                FloatVector,
+                IvfPq,
+                &[("m", "4"), ("nbits", "8")],
+                with_metric("Cosine"),
+            ),
+            (
+                FloatVector,
+                IvfPq,
+                &[],
+                named("m", "an index of this type needs this parameter"),
+            ),
+            (
+                FloatVector,
+                IvfPq,
+                &[("m", "3")],
+                named("m", "it must divide the dimension of the vector"),
+            ),
+            (
+                FloatVector,
+                Hnsw,
+                &[("M", "16"), ("efConstruction", "200"), ("mmap.enabled", "true")],
+                with_metric("Cosine"),
+            ),
+            (
+                FloatVector,
+                Hnsw,
+                &[("M", "1")],
+                "the parameter params.M must be from 2 to 2048".into(),
+            ),
+            (
+                FloatVector,
+                Hnsw,
+                &[("m", "16")],
+                named("m", "an index of this type has no such parameter"),
+            ),
+            (
+                FloatVector,
+                DiskAnn,
+                &[("max_degree", "56")],
+                with_metric("Cosine"),
+            ),
+            (
+                FloatVector,
+                Scann,
+                &[("with_raw_data", "perhaps")],
+                "the parameter params.with_raw_data is neither true nor false".into(),
+            ),
+            (FloatVector, Inverted, &[], OF.into()),
+            (Int8Vector, Hnsw, &[], with_metric("Cosine")),
+            (Int8Vector, IvfFlat, &[], OF.into()),
+            (BinaryVector, BinFlat, &[], with_metric("Hamming")),
+            (
+                BinaryVector,
+                BinIvfFlat,
+                &[("nlist", "1")],
+                with_metric("Hamming"),
+            ),
+            (BinaryVector, Hnsw, &[], OF.into()),
+            (SparseFloatVector, SparseWand, &[], with_metric("Ip")),
+            (
+                SparseFloatVector,
+                SparseInverted,
+                &[("drop_ratio_build", "0.2"), ("inverted_index_algo", "DAAT_WAND")],
+                with_metric("Ip"),
+            ),
+            (
+                SparseFloatVector,
+                SparseInverted,
+                &[("bm25_k1", "NaN")],
+                "the parameter params.bm25_k1 must be from 0 to 3".into(),
+            ),
+            (
+                SparseFloatVector,
+                SparseInverted,
+                &[("inverted_index_algo", "x")],
+                named(
+                    "params.inverted_index_algo",
+                    "it must be DAAT_MAXSCORE, DAAT_WAND or TAAT_NAIVE",
+                ),
+            ),
+            (SparseFloatVector, Flat, &[], OF.into()),
+            (Int64, StlSort, &[], "None".into()),
+            (Int64, Trie, &[], OF.into()),
+            (VarChar, Trie, &[], "None".into()),
+            (VarChar, StlSort, &[], OF.into()),
+            (VarChar, Hnsw, &[], OF.into()),
+            (Bool, Bitmap, &[], "None".into()),
+            (Double, Bitmap, &[], OF.into()),
+            (Array, Inverted, &[], "None".into()),
+            (Json, AutoIndex, &[], OF.into()),
+            (
+                Json,
+                Inverted,
+                &[],
+                named("json_path", "an index of this type needs this parameter"),
+            ),
+            (
+                Json,
+                Inverted,
+                &[("json_path", "a"), ("json_cast_type", "DOUBLE")],
+                "None".into(),
+            ),
+        ];
+        for (data_type, index_type, params, want) in cases {
+            let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+            let params: Properties = params.iter().map(owned).collect();
+            let got = match check(&field(data_type), index_type, None, &params) {
+                Ok(metric) => format!("{metric:?}"),
+                Err(rejection) => rejection.to_string(),
+            };
+            assert_eq!(got, want, "{index_type} for {data_type} with {params:?}");
+        }
+    }
+
+    #[test]
+    fn validity_also_depends_on_the_metric_and_the_field() {
+        let none = Properties::new();
+        let check = |field: &Field, index_type, metric| check(field, index_type, metric, &none);
+        let vector = field(DataType::FloatVector);
+        let chosen = check(&vector, IndexType::Hnsw, Some(MetricType::L2));
+        assert_eq!(chosen, Ok(Some(MetricType::L2)));
+        let mut odd = vector.clone();
+        odd.dimension = 7;
+        let mut key = field(DataType::Int64);
+        key.primary_key = true;
+        let mut numbers = field(DataType::Array);
+        numbers.element_type = Some(DataType::Double);
+        let cases = [
+            (
+                &vector,
+                IndexType::Hnsw,
+                Some(MetricType::Hamming),
+                IndexRule::Metric,
+            ),
+            (&key, IndexType::StlSort, Some(MetricType::L2), IndexRule::Metric),
+            (&odd, IndexType::Scann, None, IndexRule::OddDimension),
+            (&key, IndexType::Bitmap, None, IndexRule::FieldType),
+            (&numbers, IndexType::Bitmap, None, IndexRule::FieldType),
+        ];
+        for (field, index_type, metric, rule) in cases {
+            let want = Err(invalid("f", rule));
+            assert_eq!(check(field, index_type, metric), want, "{index_type}");
+        }
+    }
+
+    #[test]
+    fn long_parameter_values_are_rejected() {
+        let zeros = "0".repeat(PROPERTY_VALUE_BYTES_MAX) + "1";
+        let rejection = check_value("params.nlist", &zeros, NLIST.1).expect_err("too long");
+        assert_eq!(
+            rejection.to_string(),
+            "the parameter params.nlist is longer than 4096 bytes"
+        );
+    }
+}

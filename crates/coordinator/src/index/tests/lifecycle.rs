@@ -1,0 +1,145 @@
+//! A property test: after any sequence of events, every segment is eventually indexed.
+
+use proptest::prelude::*;
+use quorate_state::PageRequest;
+
+use super::*;
+use crate::index::progress::SegmentIndex;
+
+/// A random event. A `usize` selects one of the objects that it can apply to.
+#[derive(Debug, Clone, Copy)]
+enum Event {
+    Flush(u64),
+    Drop(usize),
+    Compact(usize),
+    CreateIndex,
+    AlterIndex,
+    DropIndex,
+    Step(usize),
+    Assign(usize),
+    Report(usize, u8),
+    WorkerDies,
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        4 => prop::sample::select(vec![9, 5_000, 6_000]).prop_map(Event::Flush),
+        1 => any::<usize>().prop_map(Event::Drop),
+        1 => any::<usize>().prop_map(Event::Compact),
+        2 => Just(Event::CreateIndex),
+        1 => Just(Event::AlterIndex),
+        1 => Just(Event::DropIndex),
+        4 => any::<usize>().prop_map(Event::Step),
+        5 => any::<usize>().prop_map(Event::Assign),
+        6 => (any::<usize>(), any::<u8>()).prop_map(|(at, status)| Event::Report(at, status)),
+        1 => Just(Event::WorkerDies),
+    ]
+}
+
+impl Scenario {
+    fn flushed(&self) -> Vec<Segment> {
+        let image = self.log.image();
+        let page = PageRequest::default();
+        let all = image.list_segment_indexes(("", "books", "vector"), &[], &page);
+        let all = all.map_or_else(|_| Vec::new(), |page| page.items);
+        let segment = |entry: &SegmentIndex| new_segment(self.collection, entry.segment, entry.rows);
+        all.iter().map(segment).collect()
+    }
+
+    /// Replaces a segment with another, or drops it.
+    fn replace(&mut self, mut gone: Segment, by: Option<u64>) {
+        gone.state = SegmentState::Dropped;
+        let collection = self.collection;
+        self.log.change(|txn| {
+            data::derived::put(txn, &gone);
+            match by {
+                None => segment_event::publish(txn, SegmentEvent::Dropped(&gone)),
+                Some(rows) => {
+                    let output = new_segment(collection, SegmentId(txn.next_id()), rows);
+                    data::derived::put(txn, &output);
+                    let (inputs, outputs) = (std::slice::from_ref(&gone), std::slice::from_ref(&output));
+                    segment_event::publish(txn, SegmentEvent::Compacted { inputs, outputs });
+                }
+            }
+        });
+    }
+
+    fn apply_event(&mut self, event: Event) {
+        let image = self.log.image();
+        let worker = WorkerId(self.session.0);
+        let nth = |at: usize, count: usize| (count > 0).then(|| at % count);
+        match event {
+            Event::Flush(rows) => drop(self.flush(rows)),
+            Event::Drop(at) | Event::Compact(at) => {
+                let by = matches!(event, Event::Compact(_)).then_some(7_000);
+                let all = self.flushed();
+                if let Some(at) = nth(at, all.len()) {
+                    self.replace(all[at].clone(), by);
+                }
+            }
+            Event::CreateIndex => assert!(self.log.apply(&create_index("", |_| ())).is_ok()),
+            Event::AlterIndex => drop(self.log.apply(&alter_index("vector", &[("mmap.enabled", "1")]))),
+            Event::DropIndex => assert!(self.log.apply(&drop_index("vector")).is_ok()),
+            Event::Step(at) => {
+                let all: Vec<_> = image.jobs().collect();
+                if let Some(at) = nth(at, all.len()) {
+                    assert!(self.log.apply(&Command::Work(WorkCommand::Step(all[at]))).is_ok());
+                }
+            }
+            Event::Assign(at) => {
+                let all: Vec<_> = image.unassigned_work(WorkKind::IndexTask).collect();
+                if let Some(at) = nth(at, all.len()) {
+                    self.assign_task(all[at].1);
+                }
+            }
+            Event::Report(at, status) => {
+                let all: Vec<_> = image.assignments(worker).collect();
+                if let Some(at) = nth(at, all.len()) {
+                    let status = match status % 4 {
+                        0 => WorkStatus::Held { generation: 0 },
+                        1 => WorkStatus::Released,
+                        2 => WorkStatus::Failed { why: "no".into() },
+                        _ => WorkStatus::Built(files(1)),
+                    };
+                    self.report_status(all[at].work, status);
+                }
+            }
+            Event::WorkerDies => {
+                let ids = vec![self.session];
+                assert!(self.log.apply(&Command::ExpireLeases { ids }).is_ok());
+                assert!(
+                    self.log
+                        .apply(&Command::Work(WorkCommand::Reclaim { worker }))
+                        .is_ok()
+                );
+                (self.session, self.epoch) = open(&mut self.log);
+            }
+        }
+        self.log.audit();
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn every_segment_is_eventually_indexed(events in prop::collection::vec(event(), 0..60)) {
+        let mut scenario = Scenario::new();
+        for event in events {
+            scenario.apply_event(event);
+        }
+        scenario.apply_event(Event::CreateIndex);
+        scenario.apply_event(Event::AlterIndex);
+        scenario.run_jobs();
+        // Finish the assigned tasks, including retired ones, and then the unassigned ones.
+        while let Some(assignment) = scenario.log.image().assignments(WorkerId(scenario.session.0)).next() {
+            scenario.report_status(assignment.work, WorkStatus::Built(files(1)));
+        }
+        while let Some((_, task)) = scenario.log.image().unassigned_work(WorkKind::IndexTask).next() {
+            scenario.assign_task(task);
+            prop_assert!(scenario.report_status(task, WorkStatus::Built(files(1))));
+        }
+        prop_assert_eq!(scenario.tasks(), 0);
+        prop_assert!(scenario.progress().starts_with("Finished"), "{}", scenario.progress());
+    }
+}

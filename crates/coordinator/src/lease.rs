@@ -1,0 +1,55 @@
+//! The leases of worker sessions. etcd's leases have their own table, in [`crate::user`].
+//!
+//! Only the TTL is stored. The leader tracks the remaining time in memory, and renewals never enter the log.
+//! When a lease runs out, the leader proposes the command that [`expire`] applies.
+
+use quorate_format::v1;
+use quorate_state::{Rows, Table, TableTag, stored_row};
+
+use crate::object_id::LeaseId;
+use crate::txn::Txn;
+
+pub(crate) const LEASES: Table<LeaseId, Lease> = Table::new(TableTag::Lease);
+
+/// The lease of a worker's session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lease {
+    /// The lease id.
+    pub id: LeaseId,
+    /// The TTL in milliseconds.
+    pub ttl_ms: u64,
+}
+
+stored_row! {
+    Lease <=> v1::LeaseRow { ttl_ms }
+    key LeaseId = id => [id];
+}
+
+/// Grants a lease under a new id.
+pub(crate) fn grant(txn: &mut Txn<'_>, ttl_ms: u64) -> Lease {
+    let lease = Lease {
+        id: LeaseId(txn.next_id()),
+        ttl_ms,
+    };
+    LEASES.put(txn, lease.id, &lease);
+    lease
+}
+
+/// Deletes a lease. The caller must end its session.
+pub(crate) fn revoke(txn: &mut Txn<'_>, id: LeaseId) {
+    LEASES.delete(txn, id);
+}
+
+pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Lease> {
+    LEASES.get(rows, id)
+}
+
+/// All leases, in id order.
+pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Lease> + use<'_, R> {
+    LEASES.scan(rows, LEASES.start(), None).map(|(_, lease)| lease)
+}
+
+/// Decodes a row of the lease table.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Lease> {
+    LEASES.decode(key, value)
+}

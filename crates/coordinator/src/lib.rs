@@ -1,0 +1,92 @@
+//! The replicated state of the coordinator: the catalog, sessions, ids, timestamps, segments, indexes, loading,
+//! assignments and elected roles. The crate uses no clock, randomness, threads, files or network.
+//!
+//! From the lowest to the highest, where a module imports only from those before it:
+//! - `catalog`, `session`, `lease`, `timestamp` and `role` hold rows that depend on no other domain.
+//! - `work` tracks the assignments of workers.
+//! - `data`, `query` and `index` hold segments, loads and indexes, and create work items for them.
+//! - `handlers` executes commands across these domains.
+//! - [`CoordinatorState`] applies commands, `view` has its reads, and `audit` checks its rows.
+
+mod audit;
+mod catalog;
+mod command;
+mod data;
+#[cfg(test)]
+mod fixture;
+mod handlers;
+mod index;
+mod lease;
+mod object_id;
+mod query;
+mod rejection;
+mod reply;
+mod resource;
+mod role;
+mod segment_state;
+mod session;
+mod state;
+mod timestamp;
+mod txn;
+mod view;
+mod work;
+
+pub use audit::{audit_rows, count_objects};
+pub use catalog::alias::Alias;
+pub use catalog::channel::Shard;
+pub use catalog::collection::{Collection, ConsistencyLevel};
+pub use catalog::database::{DEFAULT_DATABASE, Database};
+pub use catalog::partition::{DEFAULT_PARTITION, Partition};
+pub use catalog::properties::Properties;
+pub use catalog::schema::{DataType, DefaultValue, Field, Schema};
+pub use command::{
+    AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, CoordinatorCommand, CreateAlias,
+    CreateCollection, CreateDatabase, CreatePartition, DropAlias, DropCollection, DropDatabase,
+    DropPartition, OpenSession, RenameCollection,
+};
+pub use data::binlog::{Binlog, BinlogFile, BinlogKind};
+pub use data::checkpoint::Checkpoint;
+pub use data::command::{
+    AssignedRows, CompactedSegment, CompleteCompaction, DataCommand, DataReply, MovedCheckpoint,
+    SaveBinlogPaths, SavedSegment, WantedRows,
+};
+pub use data::derived::DataSize;
+pub use data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
+pub use data::segment::Segment;
+pub use index::build::{IndexOutcome, IndexResult};
+pub use index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
+pub use index::definition::FieldIndex;
+pub use index::progress::{IndexProgress, IndexState, SegmentIndex};
+pub use index::rules::{IndexType, MetricType};
+pub use lease::Lease;
+pub use object_id::{
+    CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
+};
+pub use query::command::{
+    LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
+};
+pub use query::group::{Balance, DEFAULT_RESOURCE_GROUP, ResourceGroup};
+pub use query::load::{Load, QueryReplica};
+pub use query::partitions::LoadedPartitions;
+pub use query::read::{LoadProgress, Served, ServedSegment, ShardLeader};
+pub use query::view::{SegmentLocation, ShardSegment};
+pub use rejection::CoordinatorRejection;
+pub use rejection::catalog::{AliasConflict, FixedPartition, NameKind, NameRule, SchemaRule};
+pub use rejection::index::{IndexConflict, IndexRule};
+pub use reply::CoordinatorReply;
+pub use resource::{Resource, ResourceChange, ResourceKind};
+pub use role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
+pub use role::election::role_expiry_ms;
+pub use role::row::{ElectedRole, RoleCandidate, RoleHolder};
+pub use segment_state::SegmentState;
+pub use session::{Session, Worker, WorkerKind};
+pub use state::CoordinatorState;
+pub use txn::ObjectCounts;
+pub use view::worker_updates::WorkerUpdate;
+pub use work::command::{BuiltIndex, WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
+pub use work::item::{Work, WorkKind};
+pub use work::job::{Job, JobKind};
+pub use work::leadership::ShardLeadership;
+pub use work::row::{Assignment, UnassignedWork};
+pub use work::state::WorkState;
+pub use work::worker::{WorkLoad, WorkerState};

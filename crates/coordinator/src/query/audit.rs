@@ -1,0 +1,206 @@
+//! Audits the rows of loaded collections, and checks that they imply exactly the work items that exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_state::{Counters, FixedKey, Inconsistency, Rows, TableTag, feature};
+
+use super::group::{self, DEFAULT_RESOURCE_GROUP};
+use super::handoff::{self, Handoff, work_of};
+use super::load::{self, Load};
+use super::partitions::LoadedPartitions;
+use crate::catalog::{collection, partition};
+use crate::data::segment::{self, Segment};
+use crate::object_id::{CollectionId, QueryReplicaId, SegmentId};
+use crate::segment_state::SegmentState;
+use crate::work;
+use crate::work::item::{Work, WorkKind};
+use crate::work::job::{self, JobKind};
+
+type HandoffKey = (CollectionId, (QueryReplicaId, SegmentId));
+
+/// The rows collected for the query audit.
+#[derive(Default)]
+pub(crate) struct QueryAudit {
+    loads: BTreeMap<CollectionId, Load>,
+    handoffs: Vec<(HandoffKey, Handoff)>,
+    /// Each group with its stored replica count.
+    groups: BTreeMap<String, u64>,
+    /// The groups that nodes were transferred to.
+    named: BTreeSet<String>,
+}
+
+fn object<T>(what: &'static str, id: u64) -> Result<T, Inconsistency> {
+    Err(Inconsistency::Object { what, id })
+}
+
+impl QueryAudit {
+    /// Records a row. Returns `None` if it cannot be decoded.
+    pub(crate) fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        match TableTag::of(key)? {
+            TableTag::Load => {
+                let load = load::read(key, value)?;
+                self.loads.insert(load.collection, load);
+            }
+            TableTag::Handoff => {
+                let (handoff_key, _) = HandoffKey::read(&key[1..])?;
+                self.handoffs.push((handoff_key, handoff::read(key, value)?));
+            }
+            TableTag::ResourceGroup => {
+                let group = group::read(key, value)?;
+                self.groups.insert(group.name, group.replicas);
+            }
+            TableTag::NodeGroup => {
+                self.named.insert(group::read_node(key, value)?);
+            }
+            TableTag::Balance => group::check_balance(key, value).then_some(())?,
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Checks the recorded rows against the rest of the state.
+    pub(crate) fn check(&self, rows: &impl Rows, counters: &Counters) -> Result<(), Inconsistency> {
+        self.check_groups(counters)?;
+        for load in self.loads.values() {
+            check_load(rows, counters, load)?;
+        }
+        self.check_channels(rows)?;
+        self.check_handoffs(rows)?;
+        self.check_segments(rows)
+    }
+
+    fn check_groups(&self, counters: &Counters) -> Result<(), Inconsistency> {
+        let mut counted: BTreeMap<&str, u64> = self.groups.keys().map(|name| (name.as_str(), 0)).collect();
+        for load in self.loads.values() {
+            for replica in &load.replicas {
+                match counted.get_mut(replica.resource_group.as_str()) {
+                    Some(replicas) => *replicas += 1,
+                    None => return object("the resource group of replica", replica.id.0),
+                }
+            }
+        }
+        let stored = self
+            .groups
+            .iter()
+            .map(|(name, replicas)| (name.as_str(), *replicas));
+        let has_default = self.groups.contains_key(DEFAULT_RESOURCE_GROUP);
+        if !counted.into_iter().eq(stored)
+            || has_default != (counters.feature_level >= feature::WORK)
+            || !self.named.iter().all(|name| self.groups.contains_key(name))
+        {
+            return object("a resource group among", self.groups.len() as u64);
+        }
+        Ok(())
+    }
+
+    /// Checks that each shard of each replica has a work item, and that there are no others.
+    fn check_channels(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
+        let mut expected = BTreeSet::new();
+        for load in self.loads.values() {
+            let shards = collection::by_id(rows, load.collection)
+                .map_or(0, |collection_row| collection_row.shards.len() as u32);
+            for replica in &load.replicas {
+                expected.extend((0..shards).map(|shard| Work::QueryChannel {
+                    collection: load.collection,
+                    replica: replica.id,
+                    shard,
+                }));
+            }
+        }
+        let actual =
+            work::of_kind(rows, WorkKind::QueryChannel).filter(|(_, work_state)| !work_state.retired);
+        if !actual.map(|(work, _)| work).eq(expected) {
+            return object("a shard to be led among", self.loads.len() as u64);
+        }
+        Ok(())
+    }
+
+    fn check_handoffs(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
+        for ((collection, (replica, segment)), handoff) in &self.handoffs {
+            let work_state = work::work_state(rows, work_of(*collection, *replica, *segment));
+            let is_wanted = work_state.is_some_and(|work_state| !work_state.retired);
+            let is_sorted = handoff.together.is_sorted() && handoff.replaced.is_sorted();
+            let is_shared = handoff.together.iter().all(|id| {
+                let handoff_key = (*collection, (*replica, *id));
+                let at = self
+                    .handoffs
+                    .binary_search_by_key(&handoff_key, |(handoff_key, _)| *handoff_key);
+                at.is_ok_and(|at| self.handoffs[at].1 == *handoff)
+            });
+            let is_well_formed = handoff.waits() == handoff.together.contains(segment)
+                && handoff.waits() != handoff.together.is_empty();
+            if !is_wanted || !is_sorted || !is_shared || !is_well_formed {
+                return object("the arrival of segment", segment.0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a replica without a background job serves exactly the flushed segments of its loaded
+    /// partitions, plus replaced segments that are still needed. Segments of a dropped partition may remain
+    /// until they are dropped.
+    fn check_segments(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
+        let jobs: BTreeSet<_> = job::all(rows)
+            .filter(|job| matches!(job.kind, JobKind::LoadReplicas | JobKind::ReleaseReplicas))
+            .map(|job| (job.collection, QueryReplicaId(job.part)))
+            .collect();
+        let partition_exists =
+            |segment: &Segment| partition::get(rows, segment.collection, segment.partition).is_some();
+        let replaced: BTreeSet<HandoffKey> = self
+            .handoffs
+            .iter()
+            .flat_map(|((collection, (replica, _)), handoff)| {
+                let handoff_key = |id: &SegmentId| (*collection, (*replica, *id));
+                handoff.replaced.iter().map(handoff_key)
+            })
+            .collect();
+        let mut expected = BTreeSet::new();
+        for load in self.loads.values() {
+            for segment in segment::of_collection(rows, load.collection, SegmentId(0)) {
+                let is_loaded =
+                    segment.state == SegmentState::Flushed && load.partitions.has(segment.partition);
+                if is_loaded && partition_exists(&segment) {
+                    let replica_ids = load.replicas.iter().map(|replica| replica.id);
+                    expected.extend(replica_ids.map(|replica| (load.collection, (replica, segment.id))));
+                }
+            }
+        }
+        expected.retain(|(collection, (replica, _))| !jobs.contains(&(*collection, *replica)));
+        for (work, work_state) in work::of_kind(rows, WorkKind::QuerySegment) {
+            let (collection, replica, segment) = work.parts();
+            let handoff_key = (collection, (QueryReplicaId(replica), SegmentId(segment)));
+            if work_state.retired || expected.remove(&handoff_key) || replaced.contains(&handoff_key) {
+                continue;
+            }
+            let is_orphan =
+                segment::get(rows, collection, SegmentId(segment)).is_some_and(|s| !partition_exists(&s));
+            if !is_orphan && !jobs.contains(&(collection, QueryReplicaId(replica))) {
+                return object("the work of serving segment", segment);
+            }
+        }
+        match expected.first() {
+            Some((_, (_, segment))) => object("the work of serving segment", segment.0),
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_load(rows: &impl Rows, counters: &Counters, load: &Load) -> Result<(), Inconsistency> {
+    use LoadedPartitions::{AllBut, Only};
+    let (AllBut(ids) | Only(ids)) = &load.partitions;
+    let replicas = load.replicas.iter().map(|replica| replica.id);
+    let is_valid = collection::by_id(rows, load.collection)
+        .is_some_and(|collection| !load.partitions.is_none(collection.partitions))
+        && ids.is_sorted_by(|a, b| a < b)
+        && ids
+            .iter()
+            .all(|id| partition::get(rows, load.collection, *id).is_some())
+        && !load.replicas.is_empty()
+        && replicas.clone().is_sorted_by(|a, b| a < b)
+        && replicas.max().is_none_or(|last| last.0 <= counters.last_id);
+    if is_valid {
+        Ok(())
+    } else {
+        object("what is loaded of collection", load.collection.0)
+    }
+}

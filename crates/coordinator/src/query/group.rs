@@ -1,0 +1,226 @@
+//! Resource groups, which dedicate query nodes to certain replicas, and the setting that pauses rebalancing.
+//!
+//! As in Milvus (`internal/querycoordv2/meta/resource_manager.go`), the default group always exists, and a
+//! group can be dropped only when it has no nodes and no replicas. Milvus transfers nodes by count, and lets
+//! groups request them. Here a node declares its own group, and an operator can transfer it by name. The
+//! transfer is stored under that name, so it survives restarts.
+
+use quorate_state::{Key, Rows, ScopedName, Table, TableTag, truncated};
+use quorate_types::LogTime;
+use quorate_types::limits::{RESOURCE_GROUPS_MAX, TRANSFERRED_NODES_MAX};
+
+use super::command::{QueryReply, TransferNode};
+use crate::catalog::name;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::rejection::catalog::NameKind;
+use crate::session::{self, Session, Worker, WorkerKind};
+use crate::txn::Txn;
+
+const GROUPS: Table<String, ResourceGroup> = Table::new(TableTag::ResourceGroup);
+/// The groups of the nodes that an operator has transferred.
+const NODES: Table<ScopedName<WorkerKind>, NodeGroup> = Table::new(TableTag::NodeGroup);
+const BALANCE: Table<(), Balance> = Table::new(TableTag::Balance);
+
+/// The group that always exists, and that an empty name refers to. It contains the nodes that declare no
+/// group, or an unknown one.
+pub const DEFAULT_RESOURCE_GROUP: &str = "__default_resource_group";
+
+/// A group of query nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResourceGroup {
+    /// The name, which is unique in the cluster.
+    pub name: String,
+    /// The number of replicas in the group, over all collections.
+    pub replicas: u64,
+    /// Log time of its creation.
+    pub created_at: LogTime,
+}
+
+/// The group that a node was transferred to.
+pub(crate) struct NodeGroup {
+    pub(crate) resource_group: String,
+}
+
+/// The setting for automatic rebalancing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Balance {
+    /// Whether rebalancing is paused. Unassigned work is still placed, and draining nodes are still emptied.
+    pub paused: bool,
+    /// The log time of the last change; 0 if there was none.
+    pub since: LogTime,
+}
+
+fn or_default(name: &str) -> &str {
+    if name.is_empty() {
+        DEFAULT_RESOURCE_GROUP
+    } else {
+        name
+    }
+}
+
+fn insert(txn: &mut Txn<'_>, name: &str) {
+    let group = ResourceGroup {
+        name: name.to_owned(),
+        replicas: 0,
+        created_at: txn.log_time,
+    };
+    GROUPS.put(txn, name, &group);
+}
+
+/// Creates the default group, when the cluster reaches the feature level of assignments.
+pub(crate) fn create_default(txn: &mut Txn<'_>) {
+    insert(txn, DEFAULT_RESOURCE_GROUP);
+}
+
+pub(crate) fn create(txn: &mut Txn<'_>, name: &str) -> Result<QueryReply, Rejection> {
+    name::check(NameKind::ResourceGroup, name)?;
+    if GROUPS.has(txn, name) {
+        return Err(Rejection::ResourceGroupExists {
+            name: truncated(name),
+        });
+    }
+    if groups(txn).count() >= RESOURCE_GROUPS_MAX {
+        return Err(Rejection::ResourceGroupLimit);
+    }
+    insert(txn, name);
+    Ok(QueryReply::ResourceGroupCreated)
+}
+
+pub(crate) fn drop_group(txn: &mut Txn<'_>, name: &str) -> Result<QueryReply, Rejection> {
+    if or_default(name) == DEFAULT_RESOURCE_GROUP {
+        return Err(Rejection::ResourceGroupIsDefault);
+    }
+    let Some(group) = GROUPS.get(txn, name) else {
+        return Ok(QueryReply::ResourceGroupDropped { existed: false });
+    };
+    if group.replicas > 0 || nodes_of(txn, name).next().is_some() {
+        return Err(Rejection::ResourceGroupNotEmpty {
+            name: truncated(name),
+        });
+    }
+    // The remaining transfers are of absent nodes. If these return, they join the group that they declare.
+    let left: Vec<_> = transferred(txn)
+        .filter(|(_, group)| group == name)
+        .map(|(node, _)| node)
+        .collect();
+    for ScopedName(kind, node) in left {
+        NODES.delete(txn, (kind, &node));
+    }
+    GROUPS.delete(txn, name);
+    Ok(QueryReply::ResourceGroupDropped { existed: true })
+}
+
+pub(crate) fn transfer_node(txn: &mut Txn<'_>, command: &TransferNode) -> Result<QueryReply, Rejection> {
+    let group = find(txn, &command.resource_group)?;
+    let kind = WorkerKind::QueryNode;
+    let session = session::of_worker(txn, kind, &command.node);
+    let worker = session
+        .ok_or_else(|| Rejection::QueryNodeNotFound {
+            name: truncated(&command.node),
+        })?
+        .worker;
+    let key = (kind, worker.name.as_str());
+    if or_default(&worker.resource_group) == group {
+        if NODES.has(txn, key) {
+            NODES.delete(txn, key);
+        }
+        return Ok(QueryReply::NodeTransferred);
+    }
+    if !NODES.has(txn, key) && transferred(txn).count() >= TRANSFERRED_NODES_MAX {
+        return Err(Rejection::TransferredNodeLimit);
+    }
+    NODES.put(
+        txn,
+        key,
+        &NodeGroup {
+            resource_group: group,
+        },
+    );
+    Ok(QueryReply::NodeTransferred)
+}
+
+pub(crate) fn pause_balance(txn: &mut Txn<'_>, paused: bool) -> QueryReply {
+    if balance(txn).paused != paused {
+        let since = txn.log_time;
+        BALANCE.put(txn, (), &Balance { paused, since });
+    }
+    QueryReply::BalancePaused { paused }
+}
+
+/// Checks that a group exists, and returns its name. An empty name means the default group.
+pub(crate) fn find(rows: &impl Rows, name: &str) -> Result<String, Rejection> {
+    Ok(describe(rows, name)?.name)
+}
+
+/// Adds `replicas` to a group's replica count.
+pub(crate) fn count(txn: &mut Txn<'_>, name: &str, replicas: i64) {
+    let mut group = GROUPS
+        .get(txn, name)
+        .expect("a group stays while it has replicas");
+    group.replicas = group.replicas.wrapping_add_signed(replicas);
+    GROUPS.put(txn, name, &group);
+}
+
+/// A group by its name. An empty name means the default group.
+pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<ResourceGroup, Rejection> {
+    let name = or_default(name);
+    GROUPS
+        .get(rows, name)
+        .ok_or_else(|| Rejection::ResourceGroupNotFound {
+            name: truncated(name),
+        })
+}
+
+/// All groups, in name order.
+pub(crate) fn groups<R: Rows>(rows: &R) -> impl Iterator<Item = ResourceGroup> + use<'_, R> {
+    GROUPS.scan(rows, GROUPS.start(), None).map(|(_, group)| group)
+}
+
+/// The group of a worker: the one that it was transferred to, or else the one that it declares.
+pub(crate) fn group_of(rows: &impl Rows, worker: &Worker) -> String {
+    let named = || {
+        let named = &worker.resource_group;
+        GROUPS.has(rows, named).then(|| named.clone())
+    };
+    NODES
+        .get(rows, (worker.kind, &worker.name))
+        .map(|group| group.resource_group)
+        .or_else(named)
+        .unwrap_or_else(|| DEFAULT_RESOURCE_GROUP.to_owned())
+}
+
+/// The live query nodes of a group, in name order.
+pub(crate) fn nodes_of<'a, R: Rows>(
+    rows: &'a R,
+    group: &'a str,
+) -> impl Iterator<Item = Session> + use<'a, R> {
+    let nodes = session::of_kind(rows, WorkerKind::QueryNode);
+    nodes.filter(move |session| group_of(rows, &session.worker) == group)
+}
+
+pub(crate) fn balance(rows: &impl Rows) -> Balance {
+    BALANCE.get(rows, ()).unwrap_or_default()
+}
+
+/// The transferred nodes, with the names of their groups.
+fn transferred<R: Rows>(rows: &R) -> impl Iterator<Item = (ScopedName<WorkerKind>, String)> + use<'_, R> {
+    NODES.scan(rows, NODES.start(), None).map(|(key, group)| {
+        let node = <ScopedName<WorkerKind> as Key>::read(&key[1..]).expect("a stored row decodes");
+        (node, group.resource_group)
+    })
+}
+
+/// Decodes a row of the groups table.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ResourceGroup> {
+    GROUPS.decode(key, value)
+}
+
+/// Decodes the group name in a transferred node's row.
+pub(crate) fn read_node(key: &[u8], value: &[u8]) -> Option<String> {
+    Some(NODES.decode(key, value)?.resource_group)
+}
+
+/// Whether a row is a valid rebalancing setting.
+pub(crate) fn check_balance(key: &[u8], value: &[u8]) -> bool {
+    BALANCE.decode(key, value).is_some()
+}

@@ -1,0 +1,404 @@
+//! Keeps rows served without a gap while segments are flushed, compacted and dropped. [`super`] describes the
+//! design.
+
+use quorate_state::{Rows, Table, TableTag, feature};
+use quorate_types::limits::REPLACED_SEGMENTS_MAX;
+
+use super::load;
+use crate::data::event::SegmentEvent;
+use crate::data::segment::{self, Segment};
+use crate::object_id::{CollectionId, QueryReplicaId, SegmentId};
+use crate::txn::Txn;
+use crate::work;
+use crate::work::item::Work;
+use crate::work::served::LiveEpochs;
+
+/// The size of a vector of 128 floats.
+const BYTES_PER_WEIGHT: u64 = 512;
+
+const HANDOFFS: Table<(CollectionId, (QueryReplicaId, SegmentId)), Handoff> = Table::new(TableTag::Handoff);
+
+/// Records where a segment's rows are served until a node of the replica has loaded it.
+///
+/// If both lists are empty, the segment was just flushed, and its shard leader still serves the rows.
+/// Otherwise a compaction created it, and the replaced segments are searched instead. All segments in
+/// `together` have the same row.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Handoff {
+    /// The segments that enter service together, including this one, in ascending order.
+    pub(crate) together: Vec<SegmentId>,
+    /// The segments that are searched until all of `together` are loaded, in ascending order.
+    pub(crate) replaced: Vec<SegmentId>,
+}
+
+impl Handoff {
+    /// Whether other segments are searched in place of this one.
+    pub(crate) fn waits(&self) -> bool {
+        !self.replaced.is_empty()
+    }
+}
+
+/// The work item for serving a segment.
+pub(crate) fn work_of(collection: CollectionId, replica: QueryReplicaId, segment: SegmentId) -> Work {
+    Work::QuerySegment {
+        collection,
+        replica,
+        segment,
+    }
+}
+
+/// The work item for leading a shard.
+pub(crate) fn channel_of(collection: CollectionId, replica: QueryReplicaId, shard: u32) -> Work {
+    Work::QueryChannel {
+        collection,
+        replica,
+        shard,
+    }
+}
+
+/// The weight of a segment on a query node. Each row counts 1, because it is looked up and filtered whatever
+/// its size. Each [`BYTES_PER_WEIGHT`] bytes count 1 more, because they are kept in memory and compared.
+///
+/// A segment loaded below [`feature::SEGMENT_SIZES`] keeps its row count as its weight until it is reloaded.
+/// The two measures are close enough to be added.
+fn weight(txn: &Txn<'_>, segment: &Segment) -> u64 {
+    let by_size = if txn.counters.feature_level >= feature::SEGMENT_SIZES {
+        segment.bytes / BYTES_PER_WEIGHT
+    } else {
+        0
+    };
+    segment.rows.saturating_add(by_size)
+}
+
+/// Creates the work item for serving a segment in a replica.
+pub(crate) fn serve(txn: &mut Txn<'_>, replica: QueryReplicaId, segment: &Segment) {
+    let work = work_of(segment.collection, replica, segment.id);
+    work::ensure(txn, work, weight(txn, segment), 0);
+}
+
+/// Stops serving a segment in a replica. Segments that were waiting to enter service with it do so now.
+/// Otherwise it could be loaded again in the meantime, and be searched together with the segments that it
+/// replaced.
+pub(crate) fn leave(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    segment: SegmentId,
+) {
+    work::retire(txn, work_of(collection, replica, segment));
+    if let Some(handoff) = take(txn, collection, replica, segment) {
+        retire_replaced(txn, collection, replica, &handoff.replaced);
+    }
+}
+
+/// Updates the served segments after a segment event.
+pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
+    match event {
+        SegmentEvent::Flushed(segment) => on_flushed(txn, segment),
+        SegmentEvent::Dropped(segment) => on_dropped(txn, segment),
+        SegmentEvent::Compacted { inputs, outputs } => on_compacted(txn, inputs, outputs),
+        SegmentEvent::Purged(segment) => on_purged(txn, segment),
+    }
+}
+
+/// Starts loading a flushed segment in every replica that serves its partition. The shard leader serves it
+/// until then. A later shard leader is told about the segment, and leads only once it can serve it too.
+fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
+    let load = load::get(txn, segment.collection);
+    let Some(load) = load.filter(|load| load.partitions.has(segment.partition)) else {
+        return;
+    };
+    for replica in &load.replicas {
+        serve(txn, replica.id, segment);
+        let key = (segment.collection, (replica.id, segment.id));
+        HANDOFFS.put(txn, key, &Handoff::default());
+    }
+}
+
+/// Stops serving a dropped segment. The others that were waiting with it still enter service together.
+fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
+    let (collection, id) = (segment.collection, segment.id);
+    for replica in replicas(txn, collection) {
+        work::retire(txn, work_of(collection, replica, id));
+        if let Some(mut handoff) = take(txn, collection, replica, id) {
+            handoff.together.retain(|other| *other != id);
+            put(txn, collection, replica, &handoff);
+        }
+    }
+}
+
+/// Handles a purged segment, whose files may now be deleted. If it is still searched because its replacements
+/// were never loaded, that ends now.
+fn on_purged(txn: &mut Txn<'_>, segment: &Segment) {
+    let (collection, id) = (segment.collection, segment.id);
+    for replica in replicas(txn, collection) {
+        if is_wanted(txn, work_of(collection, replica, id))
+            && let Some(successor) = successor(txn, collection, replica, id)
+            && let Some(handoff) = take(txn, collection, replica, successor)
+        {
+            retire_replaced(txn, collection, replica, &handoff.replaced);
+        }
+    }
+}
+
+/// One of the segments that are waiting to replace `segment`. Scans all handoffs of the replica.
+fn successor(
+    rows: &impl Rows,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    segment: SegmentId,
+) -> Option<SegmentId> {
+    let mut handoffs = HANDOFFS.scan(rows, HANDOFFS.prefix((collection, replica)), None);
+    let (_, waiting) = handoffs.find(|(_, handoff)| handoff.replaced.contains(&segment))?;
+    waiting.together.first().copied()
+}
+
+fn replicas(rows: &impl Rows, collection: CollectionId) -> Vec<QueryReplicaId> {
+    let load = load::get(rows, collection);
+    let replicas = load.iter().flat_map(|load| &load.replicas);
+    replicas.map(|replica| replica.id).collect()
+}
+
+fn is_wanted(rows: &impl Rows, work: Work) -> bool {
+    work::work_state(rows, work).is_some_and(|work_state| !work_state.retired)
+}
+
+/// Handles a compaction of segments in one partition.
+fn on_compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
+    let Some(first) = inputs.first() else {
+        return;
+    };
+    let Some(load) = load::get(txn, first.collection) else {
+        return;
+    };
+    for replica in &load.replicas {
+        if load.partitions.has(first.partition) {
+            replace(txn, replica.id, inputs, outputs);
+        } else {
+            // The partition is being released. If it is loaded again before that finishes, none of the inputs
+            // may remain.
+            for input in inputs {
+                leave(txn, load.collection, replica.id, input.id);
+            }
+        }
+    }
+}
+
+/// Keeps the inputs in service until the outputs are loaded. An input that was itself still waiting is
+/// retired at once, and the outputs wait in its place. If an input has no work item yet, because its
+/// partition is being loaded, the outputs do not wait: searches would silently miss that input's rows.
+fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outputs: &[Segment]) {
+    let collection = inputs[0].collection;
+    let mut handoff = Handoff::default();
+    let mut all_inputs_served = true;
+    for input in inputs.iter().map(|input| input.id) {
+        let known = get(txn, collection, replica, input);
+        if known.is_some_and(|known| known.waits())
+            && let Some(older) = take(txn, collection, replica, input)
+        {
+            handoff.together.extend(older.together);
+            handoff.replaced.extend(older.replaced);
+        }
+        let work = work_of(collection, replica, input);
+        if let Some(at) = handoff.together.iter().position(|id| *id == input) {
+            handoff.together.remove(at);
+            work::retire(txn, work);
+        } else if is_wanted(txn, work) {
+            handoff.replaced.push(input);
+        } else {
+            all_inputs_served = false;
+        }
+    }
+    for output in outputs {
+        serve(txn, replica, output);
+        handoff.together.push(output.id);
+    }
+    handoff.together.sort_unstable();
+    handoff.replaced.sort_unstable();
+    if all_inputs_served {
+        put(txn, collection, replica, &handoff);
+    } else {
+        retire_replaced(txn, collection, replica, &handoff.replaced);
+    }
+}
+
+/// Handles a node's report that it has loaded a segment. If that was the last of its group, retires the
+/// replaced segments.
+pub(crate) fn on_loaded(txn: &mut Txn<'_>, work: Work) {
+    let Work::QuerySegment {
+        collection,
+        replica,
+        segment,
+    } = work
+    else {
+        return;
+    };
+    let handoff = get(txn, collection, replica, segment);
+    if let Some(handoff) = handoff.filter(|handoff| can_stop_waiting(txn, collection, replica, handoff)) {
+        take(txn, collection, replica, segment);
+        retire_replaced(txn, collection, replica, &handoff.replaced);
+    }
+}
+
+/// Makes the nodes that serve a segment reload it in place, after one of its indexes has changed.
+pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId) {
+    let segment = segment::get(txn, collection, segment);
+    if let Some((load, segment)) = load::get(txn, collection).zip(segment) {
+        for replica in &load.replicas {
+            work::change(
+                txn,
+                work_of(collection, replica.id, segment.id),
+                weight(txn, &segment),
+            );
+        }
+    }
+}
+
+/// Whether a segment's rows are served elsewhere until the replica has loaded it.
+pub(crate) fn is_covered(
+    rows: &impl Rows,
+    live: &mut LiveEpochs,
+    replica: QueryReplicaId,
+    segment: &Segment,
+) -> bool {
+    let collection = segment.collection;
+    let Some(handoff) = get(rows, collection, replica, segment.id) else {
+        return false;
+    };
+    let channel = channel_of(collection, replica, segment.shard);
+    let has_leader = live.server(rows, channel).is_some();
+    let mut is_served = |id: &SegmentId| {
+        let is_held = live.server(rows, work_of(collection, replica, *id)).is_some();
+        is_held || (has_leader && is_with_leader(rows, collection, replica, *id))
+    };
+    if handoff.waits() {
+        handoff.replaced.iter().all(&mut is_served)
+    } else {
+        has_leader
+    }
+}
+
+/// Whether the shard leader serves a segment's rows, because no node has loaded it since it was flushed.
+fn is_with_leader(
+    rows: &impl Rows,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    segment: SegmentId,
+) -> bool {
+    get(rows, collection, replica, segment).is_some_and(|handoff| !handoff.waits())
+}
+
+/// Whether the wait can end: all new segments are loaded, none of the replaced ones is served anyway, or
+/// there are too many to track.
+fn can_stop_waiting(
+    txn: &Txn<'_>,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    handoff: &Handoff,
+) -> bool {
+    let mut live = LiveEpochs::default();
+    let mut is_held = |id: &SegmentId| live.server(txn, work_of(collection, replica, *id)).is_some();
+    handoff.together.len().max(handoff.replaced.len()) > REPLACED_SEGMENTS_MAX
+        || handoff.together.iter().all(&mut is_held)
+        || !handoff
+            .replaced
+            .iter()
+            .any(|id| is_held(id) || is_with_leader(txn, collection, replica, *id))
+}
+
+/// Removes and returns a handoff, deleting its row for every segment of its group.
+fn take(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    segment: SegmentId,
+) -> Option<Handoff> {
+    let handoff = get(txn, collection, replica, segment)?;
+    let others = handoff.together.iter().copied().filter(|id| *id != segment);
+    for id in others.chain([segment]) {
+        HANDOFFS.delete(txn, (collection, (replica, id)));
+    }
+    Some(handoff)
+}
+
+/// Writes a handoff. If the wait can already end, retires the replaced segments instead.
+fn put(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, handoff: &Handoff) {
+    if can_stop_waiting(txn, collection, replica, handoff) {
+        retire_replaced(txn, collection, replica, &handoff.replaced);
+        return;
+    }
+    for id in &handoff.together {
+        HANDOFFS.put(txn, (collection, (replica, *id)), handoff);
+    }
+}
+
+/// Stops serving the replaced segments.
+fn retire_replaced(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    replaced: &[SegmentId],
+) {
+    for id in replaced {
+        work::retire(txn, work_of(collection, replica, *id));
+        take(txn, collection, replica, *id);
+    }
+}
+
+/// The handoff of a segment. `None` if a node has loaded it, or its rows are not served elsewhere.
+pub(crate) fn get(
+    rows: &impl Rows,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    segment: SegmentId,
+) -> Option<Handoff> {
+    HANDOFFS.get(rows, (collection, (replica, segment)))
+}
+
+/// Decodes a row of the handoffs table.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Handoff> {
+    HANDOFFS.decode(key, value)
+}
+
+/// Whether other segments are searched in place of a row's segment; `None` if the row is not a handoff.
+pub(crate) fn waits(key: &[u8], value: &[u8]) -> Option<bool> {
+    read(key, value).map(|handoff| handoff.waits())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_state::Metadata;
+    use quorate_types::LogTime;
+
+    use super::*;
+    use crate::object_id::PartitionId;
+    use crate::txn::ObjectCounts;
+
+    #[test]
+    fn segment_weight_counts_rows_and_bytes() {
+        let cases = [
+            ("nothing in it", feature::SEGMENT_SIZES, 0, 0, 0),
+            ("128 floats", feature::SEGMENT_SIZES, 1_000, 512_000, 2_000),
+            ("small rows", feature::SEGMENT_SIZES, 1_000, 8_000, 1_015),
+            ("huge", feature::SEGMENT_SIZES, u64::MAX, u64::MAX, u64::MAX),
+            (
+                "below the feature level of sizes",
+                feature::WORK,
+                1_000,
+                512_000,
+                1_000,
+            ),
+        ];
+        for (name, level, rows, bytes, want) in cases {
+            let mut state = Metadata::default();
+            state.counters.feature_level = level;
+            let mut segment = Segment::new(CollectionId(1), PartitionId(2), 0, SegmentId(3), LogTime(0));
+            (segment.rows, segment.bytes) = (rows, bytes);
+            assert_eq!(
+                weight(&state.begin(ObjectCounts::default()), &segment),
+                want,
+                "{name}"
+            );
+        }
+    }
+}

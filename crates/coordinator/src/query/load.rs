@@ -1,0 +1,70 @@
+//! Loads: which partitions of a collection are served, in how many replicas, and in which resource groups.
+//!
+//! As in Milvus (`internal/querycoordv2/{services.go,job/job_load.go,job/job_release.go}`), loading a loaded
+//! collection is not an error, and may change its number of replicas. Releasing its last partition releases
+//! the collection. Releasing what is not loaded is not an error.
+
+use quorate_state::{Rows, Table, TableTag, truncated};
+use quorate_types::LogTime;
+
+use super::partitions::LoadedPartitions;
+use crate::catalog::collection::Collection;
+use crate::object_id::{CollectionId, QueryReplicaId};
+use crate::rejection::CoordinatorRejection as Rejection;
+
+pub(crate) const LOADS: Table<CollectionId, Load> = Table::new(TableTag::Load);
+
+/// A collection that is loaded, wholly or in part.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Load {
+    /// The collection.
+    pub collection: CollectionId,
+    /// The loaded partitions.
+    pub partitions: LoadedPartitions,
+    /// The replicas, in id order. Never empty.
+    pub replicas: Vec<QueryReplica>,
+    /// The log time at which it was loaded.
+    pub since: LogTime,
+}
+
+/// One served copy of a collection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueryReplica {
+    /// The replica id.
+    pub id: QueryReplicaId,
+    /// The group whose nodes serve it.
+    pub resource_group: String,
+}
+
+impl Load {
+    /// A replica by its id.
+    #[must_use]
+    pub fn replica(&self, id: QueryReplicaId) -> Option<&QueryReplica> {
+        self.replicas.iter().find(|replica| replica.id == id)
+    }
+}
+
+/// The load of a collection; `None` if it is not loaded.
+pub(crate) fn get(rows: &impl Rows, collection: CollectionId) -> Option<Load> {
+    LOADS.get(rows, collection)
+}
+
+/// Like [`get`], but a collection that is not loaded is a rejection.
+pub(crate) fn loaded(rows: &impl Rows, collection: &Collection) -> Result<Load, Rejection> {
+    get(rows, collection.id).ok_or_else(|| Rejection::CollectionNotLoaded {
+        collection: truncated(&collection.name),
+    })
+}
+
+/// The loads after `after`, in order of collection id.
+pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator<Item = Load> + use<'_, R> {
+    let after = LOADS.key(after);
+    LOADS
+        .scan(rows, LOADS.start(), Some(&after))
+        .map(|(_, load)| load)
+}
+
+/// Decodes a row of the loads table.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Load> {
+    LOADS.decode(key, value)
+}

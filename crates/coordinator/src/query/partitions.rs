@@ -1,0 +1,107 @@
+//! The set of loaded partitions of a collection.
+
+use crate::object_id::PartitionId;
+
+/// Which partitions of a collection are loaded. The ids are in ascending order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoadedPartitions {
+    /// All partitions except these, including future ones.
+    AllBut(Vec<PartitionId>),
+    /// Only these partitions.
+    Only(Vec<PartitionId>),
+}
+
+impl LoadedPartitions {
+    /// Whether a partition is loaded.
+    #[must_use]
+    pub fn has(&self, partition: PartitionId) -> bool {
+        match self {
+            Self::AllBut(ids) => ids.binary_search(&partition).is_err(),
+            Self::Only(ids) => ids.binary_search(&partition).is_ok(),
+        }
+    }
+
+    /// Whether all partitions are loaded, including future ones.
+    #[must_use]
+    pub fn is_all(&self) -> bool {
+        matches!(self, Self::AllBut(ids) if ids.is_empty())
+    }
+
+    /// Loads a partition, or releases it.
+    pub(crate) fn set(&mut self, partition: PartitionId, loaded: bool) {
+        let (ids, named) = match self {
+            Self::AllBut(ids) => (ids, !loaded),
+            Self::Only(ids) => (ids, loaded),
+        };
+        match ids.binary_search(&partition) {
+            Ok(at) if !named => drop(ids.remove(at)),
+            Err(at) if named => ids.insert(at, partition),
+            _ => {}
+        }
+    }
+
+    /// Removes the id of a dropped partition.
+    pub(crate) fn remove_dropped(&mut self, partition: PartitionId) {
+        let (Self::AllBut(ids) | Self::Only(ids)) = self;
+        ids.retain(|id| *id != partition);
+    }
+
+    /// Whether no partition is loaded, in a collection that has `partitions` of them.
+    pub(crate) fn is_none(&self, partitions: u32) -> bool {
+        match self {
+            Self::AllBut(ids) => ids.len() >= partitions as usize,
+            Self::Only(ids) => ids.is_empty(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_loaded_and_released_one_by_one() {
+        let id = PartitionId;
+        // The collection has partitions 1, 2 and 3.
+        let cases: Vec<(&str, LoadedPartitions, Vec<(u64, bool)>, [bool; 4])> = vec![
+            (
+                "all, and the next one",
+                LoadedPartitions::AllBut(vec![]),
+                vec![],
+                [true, true, true, true],
+            ),
+            (
+                "all but one",
+                LoadedPartitions::AllBut(vec![]),
+                vec![(2, false), (2, false)],
+                [true, false, true, true],
+            ),
+            (
+                "loaded again",
+                LoadedPartitions::AllBut(vec![]),
+                vec![(3, false), (2, false), (2, true)],
+                [true, true, false, true],
+            ),
+            (
+                "two alone",
+                LoadedPartitions::Only(vec![id(2)]),
+                vec![(1, true), (1, true)],
+                [true, true, false, false],
+            ),
+            (
+                "none",
+                LoadedPartitions::Only(vec![id(2)]),
+                vec![(2, false), (3, false)],
+                [false; 4],
+            ),
+        ];
+        for (name, mut partitions, steps, want) in cases {
+            for (partition, loaded) in steps {
+                partitions.set(id(partition), loaded);
+            }
+            let has = [1, 2, 3, 4].map(|partition| partitions.has(id(partition)));
+            assert_eq!(has, want, "{name}");
+            assert_eq!(partitions.is_none(3), want[..3] == [false; 3], "{name}");
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! Table tests of the commands on loads and resource groups. `stories` tests what is served over time.
+
+mod harness;
+mod scenarios;
+mod view;
+mod watch;
+
+use quorate_state::feature::FEATURE_LEVEL_MAX;
+
+use super::command::{LoadCollection, QueryCommand, ReleaseCollection, TransferNode, TransferReplicas};
+use super::group::DEFAULT_RESOURCE_GROUP;
+use crate::command::{CoordinatorCommand as Command, OpenSession};
+use crate::fixture::check_from;
+use crate::fixture::{
+    Log, create, create_alias, create_partition, drop_named, format_outcome, open_session, worker,
+};
+use crate::handlers::dispatch::execute_query;
+
+fn load_with(change: impl Fn(&mut LoadCollection)) -> Command {
+    let mut command = LoadCollection {
+        collection: "books".into(),
+        ..LoadCollection::default()
+    };
+    change(&mut command);
+    Command::Query(QueryCommand::Load(command))
+}
+
+fn load(replicas: u32) -> Command {
+    load_with(|load| load.replicas = replicas)
+}
+
+fn load_partition(name: &str) -> Command {
+    load_with(|load| load.partitions = vec![name.into()])
+}
+
+fn release(partitions: &[&str]) -> Command {
+    Command::Query(QueryCommand::Release(ReleaseCollection {
+        collection: "books".into(),
+        partitions: partitions.iter().map(|name| (*name).to_owned()).collect(),
+        ..ReleaseCollection::default()
+    }))
+}
+
+fn create_group(name: &str) -> Command {
+    Command::Query(QueryCommand::CreateResourceGroup { name: name.into() })
+}
+
+fn drop_group(name: &str) -> Command {
+    Command::Query(QueryCommand::DropResourceGroup { name: name.into() })
+}
+
+fn transfer_node(node: &str, group: &str) -> Command {
+    Command::Query(QueryCommand::TransferNode(TransferNode {
+        node: node.into(),
+        resource_group: group.into(),
+    }))
+}
+
+fn transfer_replicas(from: &str, to: &str, replicas: u32) -> Command {
+    Command::Query(QueryCommand::TransferReplicas(TransferReplicas {
+        collection: "books".into(),
+        from: from.into(),
+        to: to.into(),
+        replicas,
+        ..TransferReplicas::default()
+    }))
+}
+
+fn pause(paused: bool) -> Command {
+    Command::Query(QueryCommand::PauseBalance { paused })
+}
+
+/// Opens the session of a query node that declares a group.
+fn open_in(name: &str, group: &str) -> Command {
+    let mut worker = worker(name);
+    worker.resource_group = group.into();
+    Command::OpenSession(OpenSession {
+        worker,
+        ttl_ms: 10_000,
+    })
+}
+
+#[test]
+fn collections_and_partitions_are_loaded_and_released() {
+    let books = || vec![create("books"), create_partition("books", "p")];
+    let loaded = |more: Vec<Command>| [books(), vec![load(0)], more].concat();
+    let many = |replicas: u32, groups: usize| {
+        load_with(|load| {
+            load.replicas = replicas;
+            load.resource_groups = vec![String::new(); groups];
+        })
+    };
+    check_from(
+        &Log::at_level(FEATURE_LEVEL_MAX),
+        vec![
+            (
+                "in one replica",
+                books(),
+                load(0),
+                "Query(Loaded { replicas: 1 })",
+            ),
+            ("in three", books(), load(3), "Query(Loaded { replicas: 3 })"),
+            (
+                "as it is",
+                [books(), vec![load(3)]].concat(),
+                load(0),
+                "Query(Loaded { replicas: 3 })",
+            ),
+            (
+                "in fewer",
+                [books(), vec![load(3)]].concat(),
+                load(1),
+                "Query(Loaded { replicas: 1 })",
+            ),
+            (
+                "one for each group",
+                books(),
+                many(0, 2),
+                "Query(Loaded { replicas: 2 })",
+            ),
+            (
+                "too many",
+                books(),
+                load(17),
+                "the parameter replicas must be from 0 to 16",
+            ),
+            (
+                "too many groups",
+                books(),
+                many(1, 2),
+                "the parameter resource_groups has more than 1 entries",
+            ),
+            (
+                "more groups than the replica limit",
+                books(),
+                many(0, 17),
+                "the parameter replicas must be from 0 to 16",
+            ),
+            (
+                "in a group that is not there",
+                books(),
+                load_with(|load| load.resource_groups = vec!["g".into()]),
+                "there is no resource group \"g\"",
+            ),
+            (
+                "by alias",
+                [books(), vec![create_alias("b", "books")]].concat(),
+                load_with(|load| load.collection = "b".into()),
+                "Query(Loaded { replicas: 1 })",
+            ),
+            (
+                "nothing",
+                vec![],
+                load(0),
+                "there is no collection \"books\" in database \"default\"",
+            ),
+            (
+                "a partition",
+                books(),
+                load_partition("p"),
+                "Query(Loaded { replicas: 1 })",
+            ),
+            (
+                "no partition",
+                books(),
+                load_partition("q"),
+                "there is no partition \"q\" in collection \"books\"",
+            ),
+            (
+                "released",
+                loaded(vec![]),
+                release(&[]),
+                "Query(Released { existed: true })",
+            ),
+            (
+                "released twice",
+                loaded(vec![release(&[])]),
+                release(&[]),
+                "Query(Released { existed: false })",
+            ),
+            (
+                "a partition released",
+                loaded(vec![]),
+                release(&["p"]),
+                "Query(Released { existed: true })",
+            ),
+            (
+                "a partition released twice",
+                loaded(vec![release(&["p"])]),
+                release(&["p"]),
+                "Query(Released { existed: false })",
+            ),
+            (
+                "all partitions released, one by one",
+                loaded(vec![release(&["p"]), release(&["_default"])]),
+                release(&[]),
+                "Query(Released { existed: false })",
+            ),
+            (
+                "no partition released",
+                loaded(vec![]),
+                release(&["q"]),
+                "there is no partition \"q\" in collection \"books\"",
+            ),
+            (
+                "nothing released",
+                vec![],
+                release(&[]),
+                "there is no collection \"books\" in database \"default\"",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn resource_groups_are_created_and_dropped_when_empty() {
+    let group = || vec![create_group("g")];
+    let with = |more: Vec<Command>| [group(), more].concat();
+    let long = "g".repeat(256);
+    let not_empty = "the resource group \"g\" still has nodes or replicas; transfer them first";
+    let load_there = || load_with(|load| load.resource_groups = vec!["g".into()]);
+    check_from(
+        &Log::at_level(FEATURE_LEVEL_MAX),
+        vec![
+            ("a name", vec![], create_group("g"), "Query(ResourceGroupCreated)"),
+            (
+                "a name that is taken",
+                group(),
+                create_group("g"),
+                "resource group \"g\" already exists",
+            ),
+            (
+                "the default one",
+                vec![],
+                create_group(DEFAULT_RESOURCE_GROUP),
+                "resource group \"__default_resource_group\" already exists",
+            ),
+            (
+                "no name",
+                vec![],
+                create_group(""),
+                "the resource group name \"\" is empty",
+            ),
+            (
+                "a long one",
+                vec![],
+                create_group(&long),
+                &format!(
+                    "the resource group name {:?} is longer than 255 bytes",
+                    &long[1..]
+                ),
+            ),
+            (
+                "dropped",
+                group(),
+                drop_group("g"),
+                "Query(ResourceGroupDropped { existed: true })",
+            ),
+            (
+                "not there",
+                group(),
+                drop_group("h"),
+                "Query(ResourceGroupDropped { existed: false })",
+            ),
+            (
+                "the default one stays",
+                group(),
+                drop_group(""),
+                "the default resource group cannot be dropped",
+            ),
+            (
+                "with a node that declares it",
+                with(vec![open_in("q", "g")]),
+                drop_group("g"),
+                not_empty,
+            ),
+            (
+                "with a transferred node",
+                with(vec![open_session("q"), transfer_node("q", "g")]),
+                drop_group("g"),
+                not_empty,
+            ),
+            (
+                "with a replica",
+                with(vec![create("books"), load_there()]),
+                drop_group("g"),
+                not_empty,
+            ),
+            (
+                "after its replica left",
+                with(vec![create("books"), load_there(), transfer_replicas("g", "", 1)]),
+                drop_group("g"),
+                "Query(ResourceGroupDropped { existed: true })",
+            ),
+            (
+                "after its collection was dropped",
+                with(vec![create("books"), load_there(), drop_named("books")]),
+                drop_group("g"),
+                "Query(ResourceGroupDropped { existed: true })",
+            ),
+            (
+                "no such node",
+                group(),
+                transfer_node("q", "g"),
+                "there is no query node \"q\" with a live session",
+            ),
+            (
+                "a node to nowhere",
+                with(vec![open_session("q")]),
+                transfer_node("q", "h"),
+                "there is no resource group \"h\"",
+            ),
+            (
+                "more replicas than there are",
+                with(vec![create("books"), load(2)]),
+                transfer_replicas("", "g", 3),
+                "collection \"books\" has only 2 replicas in the resource group \"__default_resource_group\"; request at most that many",
+            ),
+            (
+                "no replicas",
+                with(vec![create("books"), load(2)]),
+                transfer_replicas("", "g", 0),
+                "the parameter replicas must be from 1 to 16",
+            ),
+            (
+                "replicas of what is not loaded",
+                with(vec![create("books")]),
+                transfer_replicas("", "g", 1),
+                "the collection \"books\" is not loaded; load it first",
+            ),
+            (
+                "paused",
+                group(),
+                pause(true),
+                "Query(BalancePaused { paused: true })",
+            ),
+            (
+                "resumed",
+                with(vec![pause(true)]),
+                pause(false),
+                "Query(BalancePaused { paused: false })",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn number_of_resource_groups_is_limited() {
+    let mut log = Log::at_level(FEATURE_LEVEL_MAX);
+    log.change(|txn| {
+        for number in 1..quorate_types::limits::RESOURCE_GROUPS_MAX {
+            let name = format!("g{number}");
+            execute_query(txn, &QueryCommand::CreateResourceGroup { name }).expect("one more");
+        }
+    });
+    assert_eq!(
+        format_outcome(log.apply(&create_group("h"))),
+        "there are 1024 resource groups, which is the limit; drop one first"
+    );
+}

@@ -1,0 +1,229 @@
+//! A test cluster whose query nodes carry out their assignments, with a planner that places unassigned work
+//! and never rebalances.
+
+use quorate_state::PageRequest;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
+use quorate_types::LogTime;
+
+use super::open_in;
+use crate::command::CoordinatorCommand as Command;
+use crate::data;
+use crate::data::event::SegmentEvent;
+use crate::data::segment::Segment;
+use crate::fixture::{Log, create_partition, create_with};
+use crate::handlers::segment_event::publish;
+use crate::object_id::{CollectionId, PartitionId, SegmentId};
+use crate::query::load::QueryReplica;
+use crate::query::read::ServedSegment;
+use crate::reply::CoordinatorReply as Reply;
+use crate::segment_state::SegmentState;
+use crate::session::Session;
+use crate::state::CoordinatorState;
+use crate::work::command::{WorkCommand, WorkMove, WorkReply, WorkReport, WorkStatus};
+use crate::work::item::WorkKind;
+use crate::work::row::Assignment;
+
+/// A cluster with query nodes.
+pub(super) struct Scenario {
+    pub(super) log: Log,
+    pub(super) books: CollectionId,
+}
+
+impl Scenario {
+    /// Creates the collection `books` with two shards and a partition `p`, and query nodes that declare the
+    /// given groups.
+    pub(super) fn begin(nodes: &[(&str, &str)]) -> Self {
+        let mut log = Log::at_level(FEATURE_LEVEL_MAX);
+        let books = create_with("books", |create| create.shards = 2);
+        for command in [books, create_partition("books", "p")] {
+            log.apply(&command).expect("a beginning");
+        }
+        let books = log
+            .image()
+            .describe_collection("", "books")
+            .expect("it is there")
+            .id;
+        let mut scenario = Self { log, books };
+        for (node, group) in nodes {
+            scenario.run(&open_in(node, group));
+        }
+        scenario
+    }
+
+    pub(super) fn image(&self) -> CoordinatorState {
+        self.log.image()
+    }
+
+    pub(super) fn run(&mut self, command: &Command) -> Reply {
+        self.log
+            .apply(command)
+            .unwrap_or_else(|rejection| panic!("{command:?}: {rejection}"))
+    }
+
+    pub(super) fn partition(&self, name: &str) -> PartitionId {
+        let partitions = self.image().list_partitions("", "books", &PageRequest::default());
+        let partitions = partitions.expect("a page").items;
+        let found = partitions.iter().find(|partition| partition.name == name);
+        found.expect("it is there").id
+    }
+
+    /// Writes a flushed segment, and notifies the other domains.
+    pub(super) fn flush(&mut self, partition: &str, rows: u64) -> Segment {
+        let segment = self.flushed(partition, rows);
+        self.log
+            .change(|txn| publish(txn, SegmentEvent::Flushed(&segment)));
+        segment
+    }
+
+    pub(super) fn flushed(&mut self, partition: &str, rows: u64) -> Segment {
+        let (collection, partition) = (self.books, self.partition(partition));
+        self.log.change(|txn| {
+            let id = SegmentId(txn.next_id());
+            let segment = flushed_segment(collection, id, partition, rows);
+            data::derived::put(txn, &segment);
+            segment
+        })
+    }
+
+    pub(super) fn drop_segments(&mut self, segments: &[Segment]) -> Vec<Segment> {
+        let dropped: Vec<_> = segments
+            .iter()
+            .cloned()
+            .map(|mut segment| {
+                segment.state = SegmentState::Dropped;
+                segment
+            })
+            .collect();
+        self.log.change(|txn| {
+            dropped
+                .iter()
+                .for_each(|segment| data::derived::put(txn, segment))
+        });
+        dropped
+    }
+
+    pub(super) fn compact(&mut self, inputs: &[Segment], outputs: &[Segment]) {
+        let inputs = self.drop_segments(inputs);
+        let event = SegmentEvent::Compacted {
+            inputs: &inputs,
+            outputs,
+        };
+        self.log.change(|txn| publish(txn, event));
+        self.log.audit();
+    }
+
+    /// Runs all background jobs to completion.
+    pub(super) fn run_jobs(&mut self) {
+        while let Some(job) = { self.image().jobs().next() } {
+            self.run(&Command::Work(WorkCommand::Step(job)));
+        }
+    }
+
+    /// Assigns each unassigned item to a node that already serves its replica, or else to the least loaded
+    /// one.
+    pub(super) fn place(&mut self) {
+        for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
+            let free: Vec<_> = self.image().unassigned_work(kind).map(|(_, work)| work).collect();
+            for work in free {
+                let image = self.image();
+                let load = image.load(work.collection());
+                let replicas = load.map_or_else(Vec::new, |load| load.replicas);
+                // Skip a removed replica, whose segments are being retired in steps.
+                let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.parts().1) else {
+                    continue;
+                };
+                let group = &replica.resource_group;
+                let mut nodes: Vec<_> = image.workers().collect();
+                nodes.retain(|node| image.resource_group_of(node.id).as_ref() == Some(group));
+                let replica_at = |id| image.replica_at(id, work.collection()).map(|replica| replica.0);
+                nodes.sort_by_key(|node| {
+                    let count: u64 = node.loads.iter().map(|load| load.count).sum();
+                    (replica_at(node.id) != Some(work.parts().1), count, node.id)
+                });
+                for node in nodes {
+                    let (from, to) = (None, node.id);
+                    let moves = vec![WorkMove { work, from, to }];
+                    let reply = self.run(&Command::Work(WorkCommand::Assign { moves }));
+                    if reply == Reply::Work(WorkReply::Assigned { done: 1, rejected: 0 }) {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes the named nodes, or all if none is named, confirm or release each of their assignments.
+    pub(super) fn report_all(&mut self, only: &[&str]) {
+        let image = self.image();
+        let nodes: Vec<Session> = nodes(&image);
+        for node in nodes {
+            if !only.is_empty() && !only.contains(&node.worker.name.as_str()) {
+                continue;
+            }
+            let to_report = |assignment: Assignment| WorkReport {
+                work: assignment.work,
+                status: if assignment.release {
+                    WorkStatus::Released
+                } else {
+                    let generation = assignment.generation;
+                    WorkStatus::Held { generation }
+                },
+            };
+            let worker = node.work_as.expect("it takes work");
+            let reports = image.assignments(worker).map(to_report).collect();
+            let (session, epoch) = (node.id, node.epoch);
+            self.run(&Command::Work(WorkCommand::Report {
+                session,
+                epoch,
+                reports,
+            }));
+        }
+    }
+
+    /// Runs jobs, placement and reports until nothing is left to do.
+    pub(super) fn settle(&mut self) {
+        for _ in 0..4 {
+            self.run_jobs();
+            self.place();
+            self.report_all(&[]);
+        }
+    }
+
+    /// Formats what each replica serves: its number of shard leaders, then each segment by its row count.
+    /// Brackets mark a segment that is not served yet, and an `x` one that is being released.
+    pub(super) fn served(&self) -> Vec<String> {
+        let image = self.image();
+        let load = image.load(self.books);
+        let replicas = load.iter().flat_map(|load| &load.replicas);
+        let show = |replica: &QueryReplica| {
+            let leaders = image.shard_leaders(load.as_ref().expect("it is loaded"));
+            let leaders = leaders.iter().filter(|leader| leader.replica == replica.id);
+            let page = image.list_served_segments(self.books, replica.id, &PageRequest::default());
+            let segment = |segment: &ServedSegment| match (segment.is_served, segment.is_leaving) {
+                (true, false) => format!(" {}", segment.rows),
+                (false, false) => format!(" ({})", segment.rows),
+                (_, true) => format!(" {}x", segment.rows),
+            };
+            let segments: String = page.expect("a page").items.iter().map(segment).collect();
+            format!("{}:{segments}", leaders.count())
+        };
+        replicas.map(show).collect()
+    }
+
+    pub(super) fn percent(&self) -> u32 {
+        let image = self.image();
+        let load = image.load(self.books).expect("it is loaded");
+        image.load_progress(&load).all().percent()
+    }
+}
+
+fn flushed_segment(collection: CollectionId, id: SegmentId, partition: PartitionId, rows: u64) -> Segment {
+    let mut segment = Segment::new(collection, partition, 0, id, LogTime(0));
+    (segment.state, segment.rows) = (SegmentState::Flushed, rows);
+    segment
+}
+
+pub(super) fn nodes(image: &CoordinatorState) -> Vec<Session> {
+    let page = image.list_sessions(None, &PageRequest::default());
+    page.expect("a page").items
+}

@@ -1,0 +1,332 @@
+//! Tests of what is served while segments, partitions, groups and nodes change. The fixture audits every
+//! state.
+
+use std::collections::BTreeMap;
+
+use quorate_types::LogTime;
+use quorate_types::limits::{DROPPED_SEGMENT_MS, REPLACED_SEGMENTS_MAX};
+
+use super::harness::{Scenario, nodes};
+use super::*;
+use crate::command::DropPartition;
+use crate::data::command::DataCommand;
+use crate::data::event::SegmentEvent;
+use crate::data::segment::{self, Segment};
+use crate::handlers::segment_event::publish;
+use crate::object_id::SegmentId;
+use crate::query::handoff::index_changed;
+use crate::query::load::QueryReplica;
+use crate::query::read::Served;
+use crate::session::Session;
+use crate::work::command::WorkCommand;
+use crate::work::item::WorkKind;
+
+#[test]
+fn segment_flushed_during_a_load_is_served_exactly_once() {
+    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", ""), ("q3", "")]);
+    let count = quorate_types::limits::JOB_STEP_OBJECTS_MAX as u64 + 10;
+    for _ in 0..count {
+        scenario.flushed("_default", 1);
+    }
+    scenario.run(&load(2));
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["0:".into(), "0:".into()], 0)
+    );
+    // Run the first step of each background job, then a flush, then the rest.
+    for job in scenario.image().jobs().collect::<Vec<_>>() {
+        scenario.run(&Command::Work(WorkCommand::Step(job)));
+    }
+    assert_eq!(scenario.image().jobs().count(), 2);
+    let late = scenario.flush("_default", 1);
+    scenario.settle();
+    let image = scenario.image();
+    let load = image.load(scenario.books).expect("it is loaded");
+    let progress = image.load_progress(&load);
+    let (wanted, served) = (2 * (count + 1), 2 * (count + 1));
+    assert_eq!(
+        progress.partitions,
+        BTreeMap::from([(late.partition, Served { wanted, served })])
+    );
+    assert_eq!(
+        (
+            scenario.percent(),
+            image.work_items(WorkKind::QuerySegment, scenario.books).count() as u64
+        ),
+        (100, wanted)
+    );
+}
+
+#[test]
+fn flush_leaves_no_gap_but_a_node_restart_does() {
+    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
+    scenario.flush("_default", 10);
+    scenario.run(&load(2));
+    scenario.settle();
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["2: 10".into(), "2: 10".into()], 100)
+    );
+    scenario.flush("p", 20);
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["2: 10 (20)".into(), "2: 10 (20)".into()], 100)
+    );
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 10 20", "2: 10 20"]);
+    // A restarted node must load everything again.
+    scenario.run(&open_session("q1"));
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["0: (10) (20)".into(), "2: 10 20".into()], 50)
+    );
+    scenario.report_all(&[]);
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["2: 10 20".into(), "2: 10 20".into()], 100)
+    );
+    // After a restart, it leads again only once it has loaded the rows that no other node holds.
+    scenario.flush("p", 30);
+    assert_eq!(scenario.percent(), 100);
+    scenario.run(&open_session("q1"));
+    assert!(scenario.percent() < 100);
+    scenario.report_all(&[]);
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["2: 10 20 (30)".to_owned(); 2], 100)
+    );
+}
+
+#[test]
+fn each_replica_serves_compaction_inputs_until_the_outputs_are_loaded() {
+    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
+    let small = [1, 2, 4].map(|rows| scenario.flush("_default", rows));
+    scenario.run(&load(2));
+    scenario.settle();
+    let outputs = [scenario.flushed("_default", 30), scenario.flushed("_default", 40)];
+    scenario.compact(&small[..2], &outputs);
+    assert_eq!(
+        (scenario.served(), scenario.percent()),
+        (vec!["2: 1 2 4 (30) (40)".to_owned(); 2], 100)
+    );
+    scenario.place();
+    scenario.report_all(&["q1"]);
+    assert_eq!(scenario.served(), ["2: 1x 2x 4 30 40", "2: 1 2 4 (30) (40)"]);
+    // The next compaction takes an input that one of the replicas has not loaded yet.
+    let last = scenario.flushed("_default", 500);
+    scenario.compact(
+        &[small[2].clone(), outputs[0].clone()],
+        std::slice::from_ref(&last),
+    );
+    assert_eq!(
+        scenario.served(),
+        ["2: 1x 2x 4 30 40 (500)", "2: 1 2 4 30x (40) (500)"]
+    );
+    assert_eq!(scenario.percent(), 100);
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 40 500", "2: 40 500"]);
+    // All rows were deleted, so the compaction has no outputs.
+    scenario.compact(&[last], &[]);
+    assert_eq!(scenario.served(), ["2: 40 500x", "2: 40 500x"]);
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 40", "2: 40"]);
+}
+
+#[test]
+fn dropping_a_compaction_output_retires_its_inputs() {
+    let mut scenario = Scenario::begin(&[("q1", "")]);
+    let old = scenario.flush("p", 1);
+    scenario.run(&load(1));
+    scenario.settle();
+    let new = scenario.flushed("p", 30);
+    scenario.compact(&[old], std::slice::from_ref(&new));
+    assert_eq!(scenario.served(), ["2: 1 (30)"]);
+    let dropped = scenario.drop_segments(&[new]);
+    scenario
+        .log
+        .change(|txn| publish(txn, SegmentEvent::Dropped(&dropped[0])));
+    assert_eq!(scenario.served(), ["2: 1x"]);
+}
+
+#[test]
+fn wait_for_compaction_outputs_is_bounded() {
+    let mut scenario = Scenario::begin(&[("q1", "")]);
+    let small: Vec<_> = (0..REPLACED_SEGMENTS_MAX + 2)
+        .map(|_| scenario.flush("_default", 1))
+        .collect();
+    scenario.run(&load(1));
+    scenario.settle();
+    let (first, rest) = small.split_at(REPLACED_SEGMENTS_MAX);
+    let new = scenario.flushed("_default", 30);
+    scenario.compact(first, std::slice::from_ref(&new));
+    let wanted = |scenario: &Scenario| {
+        let image = scenario.image();
+        let work_items = image.work_items(WorkKind::QuerySegment, scenario.books);
+        work_items.filter(|(_, work_state)| !work_state.retired).count()
+    };
+    assert_eq!(
+        wanted(&scenario),
+        small.len() + 1,
+        "they are served until it is held"
+    );
+    // This exceeds the limit by one.
+    let newest = scenario.flushed("_default", 40);
+    scenario.compact(&[new, rest[0].clone()], std::slice::from_ref(&newest));
+    assert_eq!(wanted(&scenario), 2);
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 1 40"]);
+
+    // The input is purged before any node has loaded its replacement.
+    let last = scenario.flushed("_default", 50);
+    scenario.compact(&rest[1..], std::slice::from_ref(&last));
+    assert_eq!(scenario.served(), ["2: 1 40 (50)"]);
+    let purge = Command::Data(DataCommand::PurgeSegments);
+    while scenario
+        .image()
+        .has_segments_to_purge(LogTime(2 * DROPPED_SEGMENT_MS))
+    {
+        let purged = scenario.log.apply_at(2 * DROPPED_SEGMENT_MS, &purge);
+        assert!(purged.is_ok());
+    }
+    assert_eq!(scenario.served(), ["2: 0x 40 (50)"]);
+}
+
+#[test]
+fn partitions_are_loaded_and_released_separately() {
+    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
+    for (partition, rows) in [("_default", 1), ("p", 2), ("p", 3)] {
+        scenario.flush(partition, rows);
+    }
+    scenario.run(&load_partition("p"));
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 2 3"]);
+    scenario.flush("_default", 4);
+    scenario.run(&load_partition("_default"));
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 1 2 3 4"]);
+    scenario.run(&create_partition("books", "later"));
+    scenario.flush("later", 5);
+    assert_eq!(scenario.served(), ["2: 1 2 3 4"], "only the named partitions");
+    scenario.run(&load(0));
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 1 2 3 4 5"]);
+    scenario.run(&release(&["p"]));
+    scenario.run(&create_partition("books", "last"));
+    scenario.flush("last", 6);
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 1 4 5 6"]);
+    // The segments of a dropped partition leave service one by one.
+    let last = scenario.partition("last");
+    scenario.run(&Command::DropPartition(DropPartition {
+        collection: "books".into(),
+        name: "last".into(),
+        ..DropPartition::default()
+    }));
+    let segments: Vec<_> = segment_rows(&scenario)
+        .into_iter()
+        .filter(|segment| segment.partition == last)
+        .collect();
+    for dropped in scenario.drop_segments(&segments) {
+        scenario
+            .log
+            .change(|txn| publish(txn, SegmentEvent::Dropped(&dropped)));
+    }
+    scenario.settle();
+    assert_eq!(scenario.served(), ["2: 1 4 5"]);
+    scenario.run(&drop_named("books"));
+    scenario.settle();
+    let image = scenario.image();
+    let left = [WorkKind::QueryChannel, WorkKind::QuerySegment]
+        .map(|kind| image.work_items(kind, scenario.books).count());
+    assert_eq!((left, image.loads().count()), ([0, 0], 0));
+}
+
+fn segment_rows(scenario: &Scenario) -> Vec<Segment> {
+    scenario
+        .log
+        .clone()
+        .change(|txn| segment::of_collection(txn, scenario.books, SegmentId(0)).collect())
+}
+
+#[test]
+fn replicas_and_nodes_move_between_groups() {
+    let mut scenario = Scenario::begin(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
+    let groups = |scenario: &Scenario| -> Vec<String> {
+        let image = scenario.image();
+        let group = |node: &Session| image.resource_group_of(node.work_as.expect("it takes work"));
+        nodes(&image).iter().filter_map(group).collect()
+    };
+    let replicas = |scenario: &Scenario| -> Vec<(u64, String)> {
+        let load = scenario.image().load(scenario.books).expect("it is loaded");
+        let to_pair = |replica: QueryReplica| (replica.id.0, replica.resource_group);
+        load.replicas.into_iter().map(to_pair).collect()
+    };
+    let default = DEFAULT_RESOURCE_GROUP;
+    assert_eq!(
+        groups(&scenario),
+        [default; 3],
+        "a declared group counts only once it exists"
+    );
+    for group in ["g", "h"] {
+        scenario.run(&create_group(group));
+    }
+    assert_eq!(groups(&scenario), ["g", "h", default]);
+    scenario.run(&transfer_node("q3", "h"));
+    scenario.run(&transfer_node("q1", ""));
+    scenario.run(&open_in("q3", "nowhere"));
+    assert_eq!(groups(&scenario), [default, "h", "h"], "it outlives a restart");
+    scenario.run(&transfer_node("q1", "g"));
+    assert_eq!(groups(&scenario), ["g", "h", "h"]);
+
+    let in_groups = |replicas: u32, groups: &[&str]| {
+        let groups: Vec<_> = groups.iter().map(|group| (*group).to_owned()).collect();
+        load_with(|load| (load.replicas, load.resource_groups) = (replicas, groups.clone()))
+    };
+    scenario.run(&in_groups(2, &["h"]));
+    let first = replicas(&scenario);
+    let (a, b) = (first[0].0, first[1].0);
+    assert_eq!(first, [(a, "h".to_owned()), (b, "h".to_owned())]);
+    scenario.run(&in_groups(0, &["g", "h"]));
+    assert_eq!(replicas(&scenario), [(a, "h".to_owned()), (b, "g".to_owned())]);
+    scenario.run(&in_groups(3, &[]));
+    let last = replicas(&scenario)[2].clone();
+    assert_eq!(last.1, default);
+    scenario.run(&in_groups(2, &[default, "h"]));
+    assert_eq!(replicas(&scenario), [(a, "h".to_owned()), last]);
+    scenario.run(&transfer_replicas("h", "g", 1));
+    assert_eq!(replicas(&scenario)[0], (a, "g".to_owned()));
+    let counts: Vec<_> = scenario
+        .image()
+        .resource_groups()
+        .map(|group| group.replicas)
+        .collect();
+    assert_eq!(counts, [1, 1, 0]);
+
+    assert!(!scenario.image().balance().paused);
+    scenario.run(&pause(true));
+    let paused = scenario.image().balance();
+    assert!(paused.paused && paused.since > LogTime(0));
+    scenario.run(&pause(true));
+    assert_eq!(scenario.image().balance(), paused);
+}
+
+#[test]
+fn a_finished_index_is_loaded_in_place() {
+    let mut scenario = Scenario::begin(&[("q1", "")]);
+    let segment = scenario.flush("_default", 7);
+    scenario.run(&load(1));
+    scenario.settle();
+    scenario
+        .log
+        .change(|txn| index_changed(txn, segment.collection, segment.id));
+    let image = scenario.image();
+    let (_, work_state) = image
+        .work_items(WorkKind::QuerySegment, scenario.books)
+        .next()
+        .expect("one");
+    assert_eq!(
+        (work_state.generation, scenario.percent()),
+        (1, 100),
+        "served while it is loaded again"
+    );
+}

@@ -1,0 +1,393 @@
+//! A property test of shard views. After every random step, each row is searched in exactly one place, and a
+//! leader that has applied all updates has the current view.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+use quorate_types::Revision;
+
+use super::harness::Scenario;
+use super::*;
+use crate::command::CloseSession;
+use crate::data::binlog::{Binlog, BinlogKind};
+use crate::data::command::{CompactedSegment, CompleteCompaction, DataCommand};
+use crate::object_id::{PartitionId, SegmentId, WorkerId};
+use crate::query::view::{SegmentLocation, ShardSegment};
+use crate::segment_state::SegmentState;
+use crate::session::WorkerKind;
+use crate::state::CoordinatorState;
+use crate::view::worker_updates::WorkerUpdate;
+use crate::work::command::{WorkCommand, WorkMove, WorkReport, WorkStatus};
+use crate::work::item::{Work, WorkKind};
+
+const NODES: [&str; 4] = ["q1", "q2", "q3", "q4"];
+const PARTITIONS: [&str; 2] = ["_default", "p"];
+/// The number of rows in a flushed segment.
+const ROWS: u64 = 6;
+
+#[derive(Debug, Clone)]
+enum Step {
+    /// Flushes a segment in this partition.
+    Flush(usize),
+    /// Compacts flushed segments: the partition, the first input, and the numbers of inputs and outputs.
+    Compact(usize, usize, usize, usize),
+    DropSegment(usize),
+    /// Assigns all unassigned work.
+    Place,
+    /// This node, or every node, confirms or releases its assignments.
+    Report(Option<usize>),
+    /// Closes this node's session.
+    Stop(usize),
+    Start(usize),
+    /// Reclaims the assignments of departed nodes.
+    Reclaim,
+    /// Moves this segment to this node.
+    Move(usize, usize),
+    /// The node of this segment reports that it has lost it.
+    Lose(usize),
+    /// Runs one step of each background job.
+    Jobs,
+    Load(usize),
+    Release(usize),
+    Replicas(u32),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let any = || 0usize..64;
+    let part = || 0usize..2;
+    prop_oneof![
+        6 => part().prop_map(Step::Flush),
+        6 => (part(), any(), 1usize..4, 0usize..4).prop_map(|(a, b, c, d)| Step::Compact(a, b, c, d)),
+        1 => any().prop_map(Step::DropSegment),
+        8 => Just(Step::Place),
+        10 => prop::option::weighted(0.7, 0usize..4).prop_map(Step::Report),
+        1 => (0usize..4).prop_map(Step::Stop),
+        3 => (0usize..4).prop_map(Step::Start),
+        2 => Just(Step::Reclaim),
+        5 => (any(), 0usize..4).prop_map(|(segment, node)| Step::Move(segment, node)),
+        2 => any().prop_map(Step::Lose),
+        4 => Just(Step::Jobs),
+        1 => part().prop_map(Step::Load),
+        1 => part().prop_map(Step::Release),
+        1 => (1u32..3).prop_map(Step::Replicas),
+    ]
+}
+
+/// A cluster, its rows, and the views that its shard leaders have received.
+struct Model {
+    scenario: Scenario,
+    /// The rows of each segment, including replaced ones.
+    rows: BTreeMap<SegmentId, Vec<u64>>,
+    last_row: u64,
+    /// The received views, by leader and shard.
+    views: BTreeMap<(WorkerId, Work), BTreeMap<SegmentId, ShardSegment>>,
+    notified_until: Revision,
+}
+
+fn full_view(image: &CoordinatorState, shard: Work) -> BTreeMap<SegmentId, ShardSegment> {
+    let flushed = image.flushed_shard_segments(shard, SegmentId(0));
+    let all = image
+        .open_shard_segments(shard)
+        .chain(flushed.filter_map(|(_, segment)| segment));
+    all.map(|segment| (segment.segment, segment)).collect()
+}
+
+impl Model {
+    fn begin() -> Self {
+        let scenario = Scenario::begin(&NODES.map(|node| (node, "")));
+        Self {
+            notified_until: scenario.image().revision(),
+            scenario,
+            rows: BTreeMap::new(),
+            last_row: 0,
+            views: BTreeMap::new(),
+        }
+    }
+
+    /// The flushed segments of one partition or of all, with their versions.
+    fn flushed(&mut self, partition: Option<PartitionId>) -> Vec<(SegmentId, u32)> {
+        let image = self.scenario.image();
+        let all = self
+            .rows
+            .keys()
+            .filter_map(|id| image.segment(self.scenario.books, *id));
+        let present = all.filter(|segment| {
+            segment.state == SegmentState::Flushed
+                && partition.is_none_or(|wanted| wanted == segment.partition)
+        });
+        present.map(|segment| (segment.id, segment.version)).collect()
+    }
+
+    /// Selects an assigned segment of some replica, and returns its work item and holder.
+    fn served(&self, at: usize) -> Option<(Work, WorkerId)> {
+        let image = self.scenario.image();
+        let held = image.work_items(WorkKind::QuerySegment, self.scenario.books);
+        let held: Vec<_> = held
+            .filter_map(|(work, work_state)| Some((work, work_state.holder?)))
+            .collect();
+        held.get(at % held.len().max(1)).copied()
+    }
+
+    fn compact(&mut self, partition: usize, from: usize, inputs: usize, outputs: usize) {
+        let partition = self.scenario.partition(PARTITIONS[partition]);
+        let candidates = self.flushed(Some(partition));
+        let inputs: Vec<_> = candidates
+            .iter()
+            .skip(from % candidates.len().max(1))
+            .take(inputs)
+            .copied()
+            .collect();
+        if inputs.is_empty() {
+            return;
+        }
+        let rows: Vec<_> = inputs.iter().flat_map(|(id, _)| self.rows[id].clone()).collect();
+        let outputs = outputs.min(rows.len());
+        let mut made = Vec::new();
+        for part in 0..outputs {
+            let id = SegmentId(self.scenario.log.change(|txn| txn.next_id()));
+            let rows: Vec<_> = rows.iter().copied().skip(part).step_by(outputs).collect();
+            let binlog = Binlog {
+                id: 1,
+                kind: BinlogKind::Insert,
+                rows: rows.len() as u64,
+                files: Vec::new(),
+            };
+            made.push(CompactedSegment {
+                id,
+                binlogs: vec![binlog],
+            });
+            self.rows.insert(id, rows);
+        }
+        self.scenario.run(&Command::Data(DataCommand::CompleteCompaction(
+            CompleteCompaction {
+                collection: self.scenario.books,
+                inputs,
+                outputs: made,
+            },
+        )));
+    }
+
+    fn apply_step(&mut self, step: &Step) {
+        let books = self.scenario.books;
+        match *step {
+            Step::Flush(partition) => {
+                let segment = self.scenario.flush(PARTITIONS[partition], ROWS);
+                let first = self.last_row + 1;
+                self.last_row += ROWS;
+                self.rows.insert(segment.id, (first..=self.last_row).collect());
+            }
+            Step::Compact(partition, from, inputs, outputs) => self.compact(partition, from, inputs, outputs),
+            Step::DropSegment(at) => {
+                let candidates = self.flushed(None);
+                if let Some((id, _)) = candidates.get(at % candidates.len().max(1)) {
+                    let (collection, segments) = (books, vec![*id]);
+                    self.scenario
+                        .run(&Command::Data(DataCommand::DropSegments { collection, segments }));
+                }
+            }
+            Step::Place => self.scenario.place(),
+            Step::Report(node) => {
+                let only: Vec<_> = node.map(|node| NODES[node]).into_iter().collect();
+                self.scenario.report_all(&only);
+            }
+            Step::Stop(node) => {
+                let session = self
+                    .scenario
+                    .image()
+                    .session_of(WorkerKind::QueryNode, NODES[node]);
+                if let Some(session) = session {
+                    let (session, epoch) = (session.id, session.epoch);
+                    self.scenario
+                        .run(&Command::CloseSession(CloseSession { session, epoch }));
+                }
+            }
+            Step::Start(node) => {
+                self.scenario.run(&open_session(NODES[node]));
+            }
+            Step::Reclaim => {
+                let workers: Vec<_> = self.scenario.image().workers().collect();
+                for worker in workers {
+                    let worker = worker.id;
+                    self.scenario.run(&Command::Work(WorkCommand::Reclaim { worker }));
+                }
+            }
+            Step::Move(at, node) => {
+                let to = self
+                    .scenario
+                    .image()
+                    .session_of(WorkerKind::QueryNode, NODES[node]);
+                if let Some(((work, from), to)) = self.served(at).zip(to.and_then(|to| to.work_as)) {
+                    let from = Some(from);
+                    let moves = vec![WorkMove { work, from, to }];
+                    self.scenario.run(&Command::Work(WorkCommand::Assign { moves }));
+                }
+            }
+            Step::Lose(at) => {
+                let image = self.scenario.image();
+                let held = self.served(at);
+                let node = held.and_then(|(_, holder)| image.session(image.worker(holder)?.session?));
+                if let Some(((work, _), node)) = held.zip(node) {
+                    let status = WorkStatus::Failed { why: "lost".into() };
+                    self.scenario.run(&Command::Work(WorkCommand::Report {
+                        session: node.id,
+                        epoch: node.epoch,
+                        reports: vec![WorkReport { work, status }],
+                    }));
+                }
+            }
+            Step::Jobs => {
+                for job in self.scenario.image().jobs().collect::<Vec<_>>() {
+                    self.scenario.run(&Command::Work(WorkCommand::Step(job)));
+                }
+            }
+            Step::Load(partition) => {
+                self.scenario.run(&load_partition(PARTITIONS[partition]));
+            }
+            Step::Release(partition) => {
+                self.scenario.run(&release(&[PARTITIONS[partition]]));
+            }
+            Step::Replicas(replicas) => {
+                self.scenario.run(&load(replicas));
+            }
+        }
+    }
+
+    /// Applies the new updates to the leaders' views, reading from the newest state, and checks the views.
+    fn send_updates(&mut self) {
+        let image = self.scenario.image();
+        let sets = image.history(self.notified_until.next()).expect("it is kept");
+        for set in sets {
+            for (worker, update) in set.changes.iter().flat_map(|change| image.worker_updates(change)) {
+                match update {
+                    WorkerUpdate::Work(shard) if shard.kind() == WorkKind::QueryChannel => {
+                        let leads = image
+                            .assignment(worker, shard)
+                            .is_some_and(|assignment| !assignment.release);
+                        if leads {
+                            self.views.insert((worker, shard), full_view(&image, shard));
+                        } else {
+                            self.views.remove(&(worker, shard));
+                        }
+                    }
+                    WorkerUpdate::Segment(shard, id) => {
+                        if let Some(views) = self.views.get_mut(&(worker, shard)) {
+                            views.remove(&id);
+                            views.extend(image.shard_segment(shard, id).map(|segment| (id, segment)));
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.notified_until = image.revision();
+        for ((worker, shard), views) in &self.views {
+            assert_eq!(
+                views,
+                &full_view(&image, *shard),
+                "{worker} has a wrong view of {shard}"
+            );
+        }
+    }
+
+    fn check(&self) {
+        let image = self.scenario.image();
+        assert_eq!(crate::audit::audit_rows(&image.metadata), Ok(image.object_counts));
+        let Some(load) = image.load(self.scenario.books) else {
+            return;
+        };
+        let loaded: Vec<_> = PARTITIONS.map(|name| self.scenario.partition(name)).to_vec();
+        let loaded: Vec<_> = loaded.into_iter().filter(|id| load.partitions.has(*id)).collect();
+        for replica in &load.replicas {
+            let shard = Work::QueryChannel {
+                collection: self.scenario.books,
+                replica: replica.id,
+                shard: 0,
+            };
+            let view = full_view(&image, shard);
+            let in_loaded = view
+                .values()
+                .filter(|segment| loaded.contains(&segment.partition));
+            let mut searched = BTreeSet::new();
+            for row in in_loaded.flat_map(|segment| &self.rows[&segment.segment]) {
+                assert!(searched.insert(*row), "row {row} is searched twice: {view:?}");
+            }
+            let present = self
+                .rows
+                .keys()
+                .filter_map(|id| image.segment(self.scenario.books, *id));
+            let present = present.filter(|segment| {
+                segment.state == SegmentState::Flushed && loaded.contains(&segment.partition)
+            });
+            let missed = present
+                .flat_map(|segment| &self.rows[&segment.id])
+                .find(|row| !searched.contains(*row));
+            assert_eq!(missed, None, "a row is not searched: {view:?}");
+        }
+    }
+}
+
+#[test]
+fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
+    let mut model = Model::begin();
+    let places = |model: &mut Model, steps: &[Step]| {
+        for step in steps {
+            model.apply_step(step);
+            model.check();
+            model.send_updates();
+        }
+        let segments = model.views.values().flat_map(BTreeMap::values);
+        segments.map(|segment| segment.location).collect::<Vec<_>>()
+    };
+    // No background job runs, so the shards get leaders while no segment has an assignment.
+    let loaded = [
+        Step::Flush(0),
+        Step::Flush(0),
+        Step::Flush(1),
+        Step::Replicas(1),
+        Step::Place,
+        Step::Report(None),
+    ];
+    assert_eq!(places(&mut model, &loaded), [SegmentLocation::Unavailable; 3]);
+    assert_eq!(
+        places(&mut model, &[Step::Release(1)]),
+        [SegmentLocation::Unavailable; 2]
+    );
+    assert_eq!(
+        places(&mut model, &[Step::Compact(0, 0, 2, 1)]),
+        [SegmentLocation::Unavailable]
+    );
+    assert_eq!(
+        places(&mut model, &[Step::Load(1)]),
+        [SegmentLocation::Unavailable; 2]
+    );
+    assert_eq!(
+        places(&mut model, &[Step::DropSegment(0)]),
+        [SegmentLocation::Unavailable]
+    );
+    let served = places(&mut model, &[Step::Jobs, Step::Place, Step::Report(None)]);
+    assert!(matches!(served[..], [SegmentLocation::Node(_)]), "{served:?}");
+}
+
+fn config() -> ProptestConfig {
+    ProptestConfig {
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn every_row_is_searched_once_and_leaders_have_the_current_view(steps in prop::collection::vec(step(), 1..60)) {
+        let mut model = Model::begin();
+        model.scenario.run(&load(2));
+        model.scenario.settle();
+        model.send_updates();
+        for step in &steps {
+            model.apply_step(step);
+            model.check();
+            model.send_updates();
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Checks that the state that a watcher builds from events matches what readers see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_types::{Epoch, Revision};
+
+use super::harness::{Scenario, nodes};
+use super::*;
+use crate::command::CloseSession;
+use crate::object_id::{QueryReplicaId, WorkerId};
+use crate::query::load::Load;
+use crate::resource::{Resource, ResourceChange, ResourceKind};
+use crate::state::CoordinatorState;
+use crate::work::command::{WorkCommand, WorkMove};
+use crate::work::item::WorkKind;
+use crate::work::leadership::ShardLeadership;
+
+type ShardKey = (u32, QueryReplicaId);
+
+/// A client that reads the state at one revision, and then applies the events after it.
+struct Watcher {
+    next: Revision,
+    leaderships: BTreeMap<(ShardKey, WorkerId), ShardLeadership>,
+    live: BTreeSet<Epoch>,
+    load: Option<Load>,
+}
+
+impl Watcher {
+    fn begin(image: &CoordinatorState) -> Self {
+        let mut watcher = Self {
+            next: image.revision().next(),
+            leaderships: BTreeMap::new(),
+            live: BTreeSet::new(),
+            load: None,
+        };
+        for kind in ResourceKind::ALL {
+            let all = image.resources(kind);
+            all.for_each(|(_, resource)| watcher.apply_event(None, Some(resource)));
+        }
+        watcher
+    }
+
+    fn follow(&mut self, image: &CoordinatorState) {
+        for set in image.history(self.next).expect("it is kept") {
+            for change in set.changes.iter().filter(|change| change.kind().is_some()) {
+                self.apply_event(change.resource_before(), change.resource_after());
+            }
+        }
+        self.next = image.revision().next();
+    }
+
+    fn apply_event(&mut self, before: Option<Resource>, after: Option<Resource>) {
+        let key_of =
+            |leadership: &ShardLeadership| ((leadership.shard, leadership.replica), leadership.worker);
+        match before {
+            Some(Resource::ShardLeadership(leadership)) => {
+                remove_existing(&mut self.leaderships, &key_of(&leadership))
+            }
+            Some(Resource::Session(session)) => assert!(self.live.remove(&session.epoch)),
+            Some(Resource::Load(_)) => self.load = None,
+            _ => {}
+        }
+        match after {
+            Some(Resource::ShardLeadership(leadership)) => {
+                assert_was_absent(self.leaderships.insert(key_of(&leadership), leadership))
+            }
+            Some(Resource::Session(session)) => assert!(self.live.insert(session.epoch)),
+            Some(Resource::Load(load)) => self.load = Some(load),
+            _ => {}
+        }
+    }
+
+    /// The live leaders of loaded replicas. A leader that stays wins over one that must release the shard.
+    fn leaders(&self) -> BTreeMap<ShardKey, WorkerId> {
+        let is_loaded = |replica| {
+            self.load
+                .as_ref()
+                .is_some_and(|load| load.replica(replica).is_some())
+        };
+        let mut live: Vec<_> = self.leaderships.values().collect();
+        live.retain(|leadership| self.live.contains(&leadership.epoch) && is_loaded(leadership.replica));
+        live.sort_by_key(|leadership| !leadership.is_leaving);
+        let leaders = live
+            .iter()
+            .map(|leadership| ((leadership.shard, leadership.replica), leadership.worker));
+        leaders.collect()
+    }
+}
+
+fn remove_existing(all: &mut BTreeMap<(ShardKey, WorkerId), ShardLeadership>, key: &(ShardKey, WorkerId)) {
+    assert!(all.remove(key).is_some(), "a deleted leadership existed");
+}
+
+fn assert_was_absent(before: Option<ShardLeadership>) {
+    assert_eq!(before, None, "a created leadership is new");
+}
+
+fn close(scenario: &mut Scenario, name: &str) {
+    let session = nodes(&scenario.image())
+        .into_iter()
+        .find(|node| node.worker.name == name);
+    let session = session.expect("it lives");
+    let (session, epoch) = (session.id, session.epoch);
+    scenario.run(&Command::CloseSession(CloseSession { session, epoch }));
+}
+
+/// Moves all shards that one node leads to another, which must not serve another replica.
+fn move_away(scenario: &mut Scenario, from: &str, to: &str) {
+    let image = scenario.image();
+    let id = |name: &str| {
+        let node = nodes(&image).into_iter().find(|node| node.worker.name == name);
+        node.and_then(|node| node.work_as).expect("it takes work")
+    };
+    let (from, to) = (id(from), id(to));
+    let leadership = image.assignments_of_kind(from, WorkKind::QueryChannel, None);
+    let moves: Vec<_> = leadership
+        .map(|assignment| WorkMove {
+            work: assignment.work,
+            from: Some(from),
+            to,
+        })
+        .collect();
+    assert!(!moves.is_empty());
+    scenario.run(&Command::Work(WorkCommand::Assign { moves }));
+}
+
+/// Reclaims the assignments of departed nodes, and assigns them to live ones.
+fn take_over(scenario: &mut Scenario) {
+    let gone: Vec<_> = scenario
+        .image()
+        .workers()
+        .filter(|worker| worker.session.is_none())
+        .collect();
+    for worker in gone {
+        scenario.run(&Command::Work(WorkCommand::Reclaim { worker: worker.id }));
+    }
+    scenario.settle();
+}
+
+#[test]
+fn watchers_know_the_shard_leaders_that_readers_see() {
+    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", ""), ("q3", "")]);
+    scenario.flush("_default", 5);
+    let mut watcher = Watcher::begin(&scenario.image());
+    let steps: [(&str, fn(&mut Scenario), usize); 12] = [
+        ("loaded", |scenario| _ = scenario.run(&load(2)), 0),
+        ("given", Scenario::place, 0),
+        ("one node holds", |scenario| scenario.report_all(&["q1"]), 2),
+        ("all hold", |scenario| scenario.report_all(&[]), 4),
+        (
+            "one is started again",
+            |scenario| _ = scenario.run(&open_session("q1")),
+            2,
+        ),
+        ("and holds again", |scenario| scenario.report_all(&[]), 4),
+        (
+            "what one leads is to move",
+            |scenario| move_away(scenario, "q1", "q3"),
+            4,
+        ),
+        (
+            "the next one holds it, too",
+            |scenario| scenario.report_all(&["q3"]),
+            4,
+        ),
+        (
+            "the one before lets go",
+            |scenario| scenario.report_all(&["q1"]),
+            4,
+        ),
+        ("a leader is gone", |scenario| close(scenario, "q3"), 2),
+        ("others take over", take_over, 4),
+        ("released", |scenario| _ = scenario.run(&release(&[])), 0),
+    ];
+    for (name, step, want) in steps {
+        step(&mut scenario);
+        let image = scenario.image();
+        watcher.follow(&image);
+        let load = image.load(scenario.books);
+        let seen = load.map_or_else(Vec::new, |load| image.shard_leaders(&load));
+        let seen: BTreeMap<_, _> = seen
+            .into_iter()
+            .map(|leader| ((leader.shard, leader.replica), leader.node.worker_id()))
+            .collect();
+        assert_eq!(watcher.leaders(), seen, "{name}");
+        assert_eq!(seen.len(), want, "{name}");
+        let fresh = Watcher::begin(&image);
+        assert_eq!(fresh.leaderships, watcher.leaderships, "{name}");
+        assert_eq!(
+            (fresh.live, fresh.load),
+            (watcher.live.clone(), watcher.load.clone()),
+            "{name}"
+        );
+    }
+}

@@ -1,0 +1,144 @@
+//! The objects that watchers see: the catalog, sessions, and the loads, shard leaders and indexes that
+//! proxies need. Changes to internal rows, such as name indexes, leases and other assignments, have no
+//! resource kind.
+
+use quorate_state::{Change, TableTag};
+
+use crate::catalog::alias::{self, Alias};
+use crate::catalog::collection::{self, Collection};
+use crate::catalog::database::{self, Database};
+use crate::catalog::partition::{self, Partition};
+use crate::index::definition::{self, FieldIndex};
+use crate::query::load::{self, Load};
+use crate::session::{self, Session};
+use crate::work::leadership::{self, ShardLeadership};
+
+/// The kind of a watchable object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum ResourceKind {
+    Database,
+    Collection,
+    Partition,
+    Alias,
+    Session,
+    ShardLeadership,
+    Load,
+    Index,
+}
+
+impl ResourceKind {
+    /// All kinds.
+    pub const ALL: [Self; 8] = [
+        Self::Database,
+        Self::Collection,
+        Self::Partition,
+        Self::Alias,
+        Self::Session,
+        Self::ShardLeadership,
+        Self::Load,
+        Self::Index,
+    ];
+
+    /// The kind of the resource stored under a key.
+    fn of(key: &[u8]) -> Option<Self> {
+        match TableTag::of(key)? {
+            TableTag::Database => Some(Self::Database),
+            TableTag::Collection => Some(Self::Collection),
+            TableTag::Partition => Some(Self::Partition),
+            TableTag::Alias => Some(Self::Alias),
+            TableTag::Session => Some(Self::Session),
+            TableTag::Assignment => leadership::is_leadership_key(key).then_some(Self::ShardLeadership),
+            TableTag::Load => Some(Self::Load),
+            TableTag::Index => Some(Self::Index),
+            _ => None,
+        }
+    }
+
+    /// The key prefix of all resources of this kind. Other rows may have the same prefix.
+    pub(crate) fn prefix(self) -> Vec<u8> {
+        let tag = match self {
+            Self::Database => TableTag::Database,
+            Self::Collection => TableTag::Collection,
+            Self::Partition => TableTag::Partition,
+            Self::Alias => TableTag::Alias,
+            Self::Session => TableTag::Session,
+            Self::ShardLeadership => TableTag::Assignment,
+            Self::Load => TableTag::Load,
+            Self::Index => TableTag::Index,
+        };
+        vec![tag as u8]
+    }
+}
+
+/// A watchable object, decoded from its row.
+#[derive(Debug, Clone, PartialEq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum Resource {
+    Database(Database),
+    Collection(Collection),
+    Partition(Partition),
+    Alias(Alias),
+    Session(Session),
+    ShardLeadership(ShardLeadership),
+    Load(Load),
+    Index(FieldIndex),
+}
+
+impl Resource {
+    /// The kind of the object.
+    #[must_use]
+    pub fn kind(&self) -> ResourceKind {
+        match self {
+            Self::Database(_) => ResourceKind::Database,
+            Self::Collection(_) => ResourceKind::Collection,
+            Self::Partition(_) => ResourceKind::Partition,
+            Self::Alias(_) => ResourceKind::Alias,
+            Self::Session(_) => ResourceKind::Session,
+            Self::ShardLeadership(_) => ResourceKind::ShardLeadership,
+            Self::Load(_) => ResourceKind::Load,
+            Self::Index(_) => ResourceKind::Index,
+        }
+    }
+
+    /// Decodes a row. Returns `None` if it is not a resource.
+    pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+        match ResourceKind::of(key)? {
+            ResourceKind::Database => database::read(key, value).map(Self::Database),
+            ResourceKind::Collection => collection::read(key, value).map(Self::Collection),
+            ResourceKind::Partition => partition::read(key, value).map(Self::Partition),
+            ResourceKind::Alias => alias::read(key, value).map(Self::Alias),
+            ResourceKind::Session => session::read(key, value).map(Self::Session),
+            ResourceKind::ShardLeadership => leadership::read(key, value).map(Self::ShardLeadership),
+            ResourceKind::Load => load::read(key, value).map(Self::Load),
+            ResourceKind::Index => definition::read(key, value).map(Self::Index),
+        }
+    }
+}
+
+/// Reads a change of the metadata as the change of a resource.
+pub trait ResourceChange {
+    /// The kind of the object that changed; `None` for internal rows. The change may affect only another part
+    /// of the object's row, in which case the resources before and after are equal, or both absent.
+    fn kind(&self) -> Option<ResourceKind>;
+
+    /// The object before the change; `None` when it was created, and for internal tables.
+    fn resource_before(&self) -> Option<Resource>;
+
+    /// The object after the change; `None` when it was deleted, and for internal tables.
+    fn resource_after(&self) -> Option<Resource>;
+}
+
+impl ResourceChange for Change {
+    fn kind(&self) -> Option<ResourceKind> {
+        ResourceKind::of(&self.key)
+    }
+
+    fn resource_before(&self) -> Option<Resource> {
+        Resource::read(&self.key, &self.before.as_ref()?.value)
+    }
+
+    fn resource_after(&self) -> Option<Resource> {
+        Resource::read(&self.key, &self.after.as_ref()?.value)
+    }
+}

@@ -1,0 +1,36 @@
+//! The commands of role elections, and their result.
+
+use bytes::Bytes;
+use quorate_format::v1;
+use quorate_state::stored_messages;
+
+stored_messages! {
+    /// A candidate's periodic report.
+    RoleHeartbeat {
+        role: String,
+        /// The candidate's id.
+        candidate: Bytes,
+        name: String,
+        priority: u32,
+        ttl_ms: u64,
+        /// `None` if it never preempts.
+        preempt_after_ms: Option<u64>,
+        eligible: bool,
+        sequence: u64,
+        /// The candidate has stopped acting under this token.
+        released: u64,
+        /// The candidate has stopped, and withdraws.
+        resign: bool,
+        /// The id of the proposer's cluster.
+        cluster: Bytes,
+        /// How long the proposer has been running in that cluster, by its monotonic clock.
+        uptime_ms: u64,
+    }
+    /// Asks the holder of `token` (0 for the current one) to stop. An empty `to` selects the best standby.
+    TransferRole { role: String, token: u64, to: String, revoke: bool }
+    /// Expires a candidate, unless it has sent a heartbeat after `sequence`.
+    ExpireRoleCandidate { role: String, candidate: Bytes, sequence: u64 }
+    /// A role's grant after a command. `token` is 0 while it is vacant, and `holds` is about the sender.
+    #[derive(Copy)]
+    RoleStatus { token: u64, holds: bool, stop_requested: bool, revoked: bool }
+}

@@ -1,0 +1,232 @@
+//! Role elections: at most one of a role's candidates holds it. `docs/safety.md` has the argument.
+//!
+//! A grant ends only when its holder releases it, or when the leader expires the holder by its monotonic
+//! clock. Log time decides only which candidate comes next and when to preempt, so a wrong wall clock cannot
+//! cause two holders.
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use quorate_state::{ParameterRule, ShapeRule};
+use quorate_types::limits::{
+    ROLE_CANDIDATES_MAX, ROLE_NAME_BYTES_MAX, ROLE_PREEMPT_AFTER_MS_MAX, ROLE_TTL_MS_MAX, ROLE_TTL_MS_MIN,
+    ROLES_MAX,
+};
+
+use super::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
+use super::row::{COUNTERS, ElectedRole, ROLES, RoleCandidate, RoleCounters, RoleHolder, all, counters, get};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::txn::Txn;
+
+/// How long a vacant role is reserved for each higher-ranked candidate. A dead standby delays the grant by
+/// this much.
+const RESERVATION_MS: u64 = 500;
+/// Tokens follow log time up to here, so that they stay exact in JSON and cannot overflow.
+const TOKEN_TIME_MAX: u64 = 1 << 52;
+
+/// How long after a heartbeat its sender may be expired. The extra tenth allows for clocks that run at
+/// different rates.
+#[must_use]
+pub fn role_expiry_ms(ttl_ms: u64) -> u64 {
+    ttl_ms.saturating_add(ttl_ms / 10)
+}
+
+pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<RoleStatus, Rejection> {
+    validate(heartbeat)?;
+    let (id, now_ms) = (&heartbeat.candidate, txn.log_time.0);
+    let mut role = get(txn, &heartbeat.role).unwrap_or_else(|| ElectedRole::new(&heartbeat.role));
+    let mut counters = counters(txn);
+    if heartbeat.uptime_ms >= role_expiry_ms(ROLE_TTL_MS_MAX) {
+        counters.cluster = heartbeat.cluster.clone();
+    }
+    role.holder
+        .take_if(|holder| holder.candidate == *id && holder.token == heartbeat.released);
+    if role.grant_of(id).is_some() && !counters.cluster.is_empty() && counters.cluster != heartbeat.cluster {
+        // The grant comes from a backup, and may have had successors since.
+        role.request_stop(Bytes::new(), true);
+    }
+    let is_revoked = role.grant_of(id).is_some_and(|holder| holder.revoked);
+
+    if heartbeat.resign {
+        role.remove(id);
+    } else if let Some(candidate) = role.candidates.iter_mut().find(|known| known.id == *id) {
+        if heartbeat.sequence > candidate.sequence && !is_revoked {
+            update(candidate, heartbeat, now_ms);
+            if heartbeat.eligible && role.holder.is_some() {
+                preempt(&mut role, heartbeat, now_ms);
+            } else if heartbeat.eligible && earlier_grants_have_expired(&counters, heartbeat) {
+                acquire(&mut role, &mut counters, id, now_ms);
+            }
+        }
+    } else {
+        // No grant yet: this may be a delayed heartbeat of a candidate that has resigned or died.
+        check_limits(txn, &role)?;
+        let mut candidate = RoleCandidate::default();
+        update(&mut candidate, heartbeat, now_ms);
+        role.candidates.insert(0, candidate);
+    }
+    let holds = role.grant_of(id).is_some();
+    let status = save(txn, role, counters);
+    Ok(RoleStatus { holds, ..status })
+}
+
+pub(crate) fn transfer(txn: &mut Txn<'_>, transfer: &TransferRole) -> Result<RoleStatus, Rejection> {
+    let mut role =
+        get(txn, &transfer.role).ok_or_else(|| Rejection::shape("role", ShapeRule::UnknownRole))?;
+    let status = role.status();
+    if transfer.token != 0 && transfer.token != status.token {
+        return Ok(status);
+    }
+    let holder = role
+        .holding_candidate()
+        .ok_or_else(|| Rejection::shape("role", ShapeRule::VacantRole))?;
+    let is_wanted = |other: &&RoleCandidate| transfer.to.is_empty() || other.name == transfer.to;
+    let successor = role.standbys().into_iter().find(is_wanted);
+    let successor = match successor {
+        Some(successor) => successor.id.clone(),
+        None if transfer.to.is_empty() && transfer.revoke => Bytes::new(),
+        None if transfer.to.is_empty() => return Err(Rejection::shape("role", ShapeRule::NoStandby)),
+        None if transfer.to == holder.name && !transfer.revoke && !status.stop_requested => {
+            return Ok(status);
+        }
+        None => return Err(Rejection::shape("to", ShapeRule::NotStandby)),
+    };
+    role.request_stop(successor, transfer.revoke);
+    let counters = counters(txn);
+    Ok(save(txn, role, counters))
+}
+
+pub(crate) fn expire(txn: &mut Txn<'_>, expiry: &ExpireRoleCandidate) -> RoleStatus {
+    let Some(mut role) = get(txn, &expiry.role) else {
+        return RoleStatus::default();
+    };
+    let candidate = role.candidate(&expiry.candidate);
+    if candidate.is_some_and(|candidate| candidate.sequence == expiry.sequence) {
+        role.remove(&expiry.candidate);
+    }
+    let counters = counters(txn);
+    save(txn, role, counters)
+}
+
+fn update(candidate: &mut RoleCandidate, heartbeat: &RoleHeartbeat, now_ms: u64) {
+    *candidate = RoleCandidate {
+        id: heartbeat.candidate.clone(),
+        name: heartbeat.name.clone(),
+        priority: heartbeat.priority,
+        // A shorter TTL must not cut a deadline that was confirmed earlier.
+        ttl_ms: heartbeat.ttl_ms.max(candidate.ttl_ms),
+        preempt_after_ms: heartbeat.preempt_after_ms,
+        eligible_since_ms: heartbeat
+            .eligible
+            .then_some(candidate.eligible_since_ms.unwrap_or(now_ms)),
+        sequence: heartbeat.sequence,
+    };
+}
+
+/// Whether all grants of an earlier cluster have expired. After a restore or a recovery, the state may lack
+/// some of them.
+fn earlier_grants_have_expired(counters: &RoleCounters, heartbeat: &RoleHeartbeat) -> bool {
+    match counters.cluster.is_empty() {
+        // Probably a new cluster, which should not wait for the longest possible TTL.
+        true => heartbeat.uptime_ms >= role_expiry_ms(heartbeat.ttl_ms),
+        false => counters.cluster == heartbeat.cluster,
+    }
+}
+
+/// Grants the vacant role, once the reservations for higher-ranked candidates have passed. Only a candidate's
+/// own heartbeat does this, so a dead candidate never gets the role.
+fn acquire(role: &mut ElectedRole, counters: &mut RoleCounters, id: &Bytes, now_ms: u64) {
+    let since_ms = *role.contested_since_ms.get_or_insert(now_ms);
+    let mut standbys = role.standbys();
+    standbys.sort_by_key(|standby| standby.id != role.successor);
+    let ahead = standbys.iter().take_while(|standby| standby.id != *id).count() as u64;
+    if now_ms.saturating_sub(since_ms) < ahead * RESERVATION_MS {
+        return;
+    }
+    // Following the clock keeps tokens rising after a restore has set the counter back.
+    counters.last_token = counters
+        .last_token
+        .saturating_add(1)
+        .max(now_ms.min(TOKEN_TIME_MAX));
+    role.holder = Some(RoleHolder {
+        candidate: id.clone(),
+        token: counters.last_token,
+        since_ms: now_ms,
+        stop_requested: false,
+        revoked: false,
+    });
+    role.successor = Bytes::new();
+}
+
+/// Asks a holder of lower priority to stop, once the sender's hold time has passed.
+fn preempt(role: &mut ElectedRole, heartbeat: &RoleHeartbeat, now_ms: u64) {
+    let is_due = || {
+        let (holder, hold_ms) = (role.holder.as_ref()?, heartbeat.preempt_after_ms?);
+        let eligible_since_ms = role.candidate(&heartbeat.candidate)?.eligible_since_ms?;
+        let waited_ms = now_ms.saturating_sub(eligible_since_ms.max(holder.since_ms));
+        let outranks = heartbeat.priority > role.holding_candidate()?.priority;
+        Some(outranks && waited_ms >= hold_ms && !holder.stop_requested)
+    };
+    if is_due() == Some(true) {
+        let best = role.standbys().first().map(|best| best.id.clone());
+        role.request_stop(best.unwrap_or_default(), false);
+    }
+}
+
+fn save(txn: &mut Txn<'_>, mut role: ElectedRole, mut counters: RoleCounters) -> RoleStatus {
+    if role.holder.is_some() || role.standbys().is_empty() {
+        role.contested_since_ms = None;
+    }
+    let before = get(txn, &role.name);
+    if before.as_ref().and_then(|before| before.holder.as_ref()) != role.holder.as_ref() {
+        counters.holder_changes = counters.holder_changes.wrapping_add(1);
+    }
+    if counters != RoleCounters::default() {
+        COUNTERS.put(txn, (), &counters);
+    }
+    if !role.candidates.is_empty() {
+        ROLES.put(txn, &role.name, &role);
+    } else if before.is_some() {
+        ROLES.delete(txn, &role.name);
+    }
+    role.status()
+}
+
+fn check_limits(txn: &Txn<'_>, role: &ElectedRole) -> Result<(), Rejection> {
+    let too_many =
+        |what: &str, max: usize| Rejection::parameter(what, ParameterRule::TooMany { max: max as u64 });
+    if role.candidates.len() >= ROLE_CANDIDATES_MAX {
+        return Err(too_many("candidates", ROLE_CANDIDATES_MAX));
+    }
+    if role.candidates.is_empty() && all(txn).len() >= ROLES_MAX {
+        return Err(too_many("roles", ROLES_MAX));
+    }
+    Ok(())
+}
+
+fn validate(heartbeat: &RoleHeartbeat) -> Result<(), Rejection> {
+    for (parameter, name) in [("role", &heartbeat.role), ("name", &heartbeat.name)] {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:/@-".contains(&byte);
+        if name.is_empty() {
+            return Err(Rejection::shape(parameter, ShapeRule::Empty));
+        }
+        if name.len() > ROLE_NAME_BYTES_MAX {
+            let max = ROLE_NAME_BYTES_MAX as u64;
+            return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
+        }
+        if !name.bytes().all(is_allowed) {
+            return Err(Rejection::shape(parameter, ShapeRule::RoleCharacters));
+        }
+    }
+    let hold_ms = heartbeat.preempt_after_ms.unwrap_or(0);
+    for (parameter, value, min, max) in [
+        ("ttl_ms", heartbeat.ttl_ms, ROLE_TTL_MS_MIN, ROLE_TTL_MS_MAX),
+        ("preempt_after_ms", hold_ms, 0, ROLE_PREEMPT_AFTER_MS_MAX),
+    ] {
+        if !(min..=max).contains(&value) {
+            return Err(Rejection::parameter(parameter, ParameterRule::Range { min, max }));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! The rows of role elections.
+
+use std::cmp::Reverse;
+
+use bytes::Bytes;
+
+use quorate_format::v1;
+use quorate_state::{Rows, Table, TableTag, stored_messages, stored_row};
+
+use super::command::RoleStatus;
+
+pub(crate) const ROLES: Table<String, ElectedRole> = Table::new(TableTag::Role);
+pub(crate) const COUNTERS: Table<(), RoleCounters> = Table::new(TableTag::RoleCounters);
+
+/// A role and its candidates.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ElectedRole {
+    /// The name of the role.
+    pub name: String,
+    /// The candidates, newest first. The holder is one of them.
+    pub candidates: Vec<RoleCandidate>,
+    /// `None` while the role is vacant.
+    pub holder: Option<RoleHolder>,
+    /// The id of the candidate that comes first at the next grant; empty for none.
+    pub successor: Bytes,
+    /// When an eligible candidate first asked for the vacant role.
+    pub(crate) contested_since_ms: Option<u64>,
+}
+
+stored_messages! {
+    /// A candidate for a role.
+    RoleCandidate {
+        /// 16 random bytes.
+        id: Bytes,
+        name: String,
+        priority: u32,
+        ttl_ms: u64,
+        /// `None` if it never preempts.
+        preempt_after_ms: Option<u64>,
+        /// `None` while it is not eligible.
+        eligible_since_ms: Option<u64>,
+        /// The sequence number of its latest accepted heartbeat.
+        sequence: u64,
+    }
+    /// The grant of a role. Heartbeats no longer renew one that is `revoked`.
+    RoleHolder { candidate: Bytes, token: u64, since_ms: u64, stop_requested: bool, revoked: bool }
+}
+
+/// The counters that outlive the roles.
+#[derive(Default, PartialEq)]
+pub(crate) struct RoleCounters {
+    /// The highest fencing token so far.
+    pub(crate) last_token: u64,
+    /// Rises whenever any role's holder changes or is asked to stop.
+    pub(crate) holder_changes: u64,
+    /// The last cluster that ran long enough to outlast every grant of an earlier one; empty for none.
+    pub(crate) cluster: Bytes,
+}
+
+impl ElectedRole {
+    pub(crate) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// The candidate with this id.
+    #[must_use]
+    pub fn candidate(&self, id: &Bytes) -> Option<&RoleCandidate> {
+        self.candidates.iter().find(|candidate| candidate.id == *id)
+    }
+
+    /// The candidate that holds the role.
+    #[must_use]
+    pub fn holding_candidate(&self) -> Option<&RoleCandidate> {
+        self.candidate(&self.holder.as_ref()?.candidate)
+    }
+
+    /// The grant, if this candidate holds it.
+    #[must_use]
+    pub fn grant_of(&self, id: &Bytes) -> Option<&RoleHolder> {
+        self.holder.as_ref().filter(|holder| holder.candidate == *id)
+    }
+
+    /// The eligible candidates other than the holder, by priority. Among equals the newest is first, so that
+    /// a restarted candidate comes before its dead predecessor.
+    #[must_use]
+    pub fn standbys(&self) -> Vec<&RoleCandidate> {
+        let is_standby = |candidate: &&RoleCandidate| {
+            candidate.eligible_since_ms.is_some() && self.grant_of(&candidate.id).is_none()
+        };
+        let mut standbys: Vec<_> = self.candidates.iter().filter(is_standby).collect();
+        standbys.sort_by_key(|standby| Reverse(standby.priority));
+        standbys
+    }
+
+    /// The status of the role, as a candidate other than the holder sees it.
+    #[must_use]
+    pub fn status(&self) -> RoleStatus {
+        self.holder
+            .as_ref()
+            .map_or_else(RoleStatus::default, |holder| RoleStatus {
+                token: holder.token,
+                holds: false,
+                stop_requested: holder.stop_requested,
+                revoked: holder.revoked,
+            })
+    }
+
+    pub(crate) fn request_stop(&mut self, successor: Bytes, revoke: bool) {
+        self.successor = successor;
+        if let Some(holder) = &mut self.holder {
+            holder.stop_requested = true;
+            holder.revoked |= revoke;
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: &Bytes) {
+        self.candidates.retain(|candidate| candidate.id != *id);
+        self.holder.take_if(|holder| holder.candidate == *id);
+        if self.successor == *id {
+            self.successor = Bytes::new();
+        }
+    }
+}
+
+stored_row! {
+    ElectedRole <=> v1::RoleRow { candidates, holder, successor, contested_since_ms }
+    key String = name => [name];
+
+    RoleCounters <=> v1::RoleCountersRow { last_token, holder_changes, cluster }
+    key () = () => [];
+}
+
+pub(crate) fn get(rows: &impl Rows, name: &str) -> Option<ElectedRole> {
+    ROLES.get(rows, name)
+}
+
+/// All roles, sorted by name.
+pub(crate) fn all(rows: &impl Rows) -> Vec<ElectedRole> {
+    let roles = ROLES.scan(rows, ROLES.start(), None);
+    roles.map(|(_, role)| role).collect()
+}
+
+pub(crate) fn counters(rows: &impl Rows) -> RoleCounters {
+    COUNTERS.get(rows, ()).unwrap_or_default()
+}
+
+/// Whether a row of either table is valid. A holder that is not a candidate would never expire.
+pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
+    match ROLES.decode(key, value) {
+        Some(role) => {
+            !role.candidates.is_empty() && role.holder.is_some() == role.holding_candidate().is_some()
+        }
+        None => COUNTERS.decode(key, value).is_some(),
+    }
+}

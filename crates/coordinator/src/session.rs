@@ -1,0 +1,157 @@
+//! Worker sessions. Each has a lease, and an epoch that fences its predecessors.
+//!
+//! At most one session of each kind and name is live, and opening a session replaces the worker's live one.
+//! Every new session has a larger epoch, so a receiver that remembers the largest epoch it has seen can
+//! reject requests from any predecessor. Renewals never enter the log, because the leader keeps the lease
+//! timers. [`crate::work`] tracks assignments.
+
+use std::collections::BTreeMap;
+
+use quorate_format::v1;
+use quorate_state::{
+    Page, PageRequest, Rows, ScopedName, Table, TableTag, Value, code_key, codes, stored_row, stored_struct,
+};
+use quorate_types::{Epoch, LogTime};
+
+use crate::object_id::{LeaseId, WorkerId};
+use crate::rejection::CoordinatorRejection as Rejection;
+
+pub(crate) const SESSIONS: Table<LeaseId, Session> = Table::new(TableTag::Session);
+pub(crate) const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(TableTag::SessionWorker);
+
+codes! {
+    /// The kind of a worker.
+    WorkerKind {
+        Proxy = 1 => "proxy",
+        QueryNode = 2 => "query node",
+        DataNode = 3 => "data node",
+        IndexNode = 4 => "index node",
+    }
+}
+
+code_key!(WorkerKind);
+
+/// A worker's description of itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Worker {
+    /// The kind of worker.
+    pub kind: WorkerKind,
+    /// The name, which is unique among the live sessions of its kind.
+    pub name: String,
+    /// The `host:port` of the worker's service.
+    pub address: String,
+    /// The failure domain it runs in; may be empty.
+    pub zone: String,
+    /// The resource group that it declares; may be empty.
+    pub resource_group: String,
+    /// How much work it accepts, in units that it names itself.
+    pub capacity: BTreeMap<String, u64>,
+}
+
+/// A live session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Session {
+    /// The session id, which is also its lease id.
+    pub id: LeaseId,
+    /// The fencing token.
+    pub epoch: Epoch,
+    /// The worker.
+    pub worker: Worker,
+    /// The TTL of its lease, in milliseconds.
+    pub ttl_ms: u64,
+    /// The log time at which it was opened.
+    pub opened_at: LogTime,
+    /// The worker id under which it accepts assignments; `None` if it accepts none.
+    pub work_as: Option<WorkerId>,
+}
+
+impl Session {
+    /// The worker id under which it accepts assignments, or will once the feature level allows them.
+    #[must_use]
+    pub fn worker_id(&self) -> WorkerId {
+        self.work_as.unwrap_or(WorkerId(self.id.0))
+    }
+}
+
+stored_row! {
+    Session <=> v1::SessionRow { epoch, worker, ttl_ms; opened_at_ms: opened_at, worker_id: work_as }
+    key LeaseId = id => [id];
+}
+
+stored_struct! {
+    Worker <=> v1::Worker { kind, name, address, zone, resource_group, capacity }
+}
+
+impl Value<ScopedName<WorkerKind>> for LeaseId {
+    fn encode(&self) -> Vec<u8> {
+        prost::Message::encode_to_vec(&v1::IdRow { id: self.0 })
+    }
+
+    fn decode(_: ScopedName<WorkerKind>, bytes: &[u8]) -> Option<Self> {
+        let row: v1::IdRow = prost::Message::decode(bytes).ok()?;
+        Some(Self(row.id))
+    }
+}
+
+/// Whether this session and epoch are current, and so not fenced.
+pub(crate) fn is_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> bool {
+    get(rows, id).is_some_and(|session| session.epoch == epoch)
+}
+
+/// Returns the session that a request names. Rejects it if it has ended or has another epoch.
+pub(crate) fn require_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> Result<Session, Rejection> {
+    let session = get(rows, id);
+    quorate_types::sabotage!(EpochNotChecked => if let Some(session) = session {
+        return Ok(session);
+    });
+    let session = session.filter(|session| session.epoch == epoch);
+    session.ok_or(Rejection::SessionFenced { session: id, epoch })
+}
+
+pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Session> {
+    SESSIONS.get(rows, id)
+}
+
+/// The live session of a worker.
+pub(crate) fn of_worker(rows: &impl Rows, kind: WorkerKind, name: &str) -> Option<Session> {
+    get(rows, BY_WORKER.get(rows, (kind, name))?)
+}
+
+/// The live sessions of a kind, in name order.
+pub(crate) fn of_kind<R: Rows>(rows: &R, kind: WorkerKind) -> impl Iterator<Item = Session> + use<'_, R> {
+    BY_WORKER
+        .scan(rows, BY_WORKER.prefix(kind), None)
+        .filter_map(|(_, id)| get(rows, id))
+}
+
+/// Lists the sessions of one kind or of all, ordered by kind and name.
+pub(crate) fn list(
+    rows: &impl Rows,
+    kind: Option<WorkerKind>,
+    page: &PageRequest,
+) -> Result<Page<Session>, Rejection> {
+    let prefix = match kind {
+        Some(kind) => BY_WORKER.prefix(kind),
+        None => BY_WORKER.start(),
+    };
+    page.read(BY_WORKER, rows, prefix, |id| {
+        SESSIONS
+            .get(rows, id)
+            .expect("the index refers to an existing session")
+    })
+}
+
+/// Decodes a row of the sessions table.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Session> {
+    SESSIONS.decode(key, value)
+}
+
+/// Decodes the session id in a row of the worker index.
+pub(crate) fn read_worker(key: &[u8], value: &[u8]) -> Option<LeaseId> {
+    BY_WORKER.decode(key, value)
+}
+
+/// The session's key in the worker index.
+pub(crate) fn worker_key(session: &Session) -> Vec<u8> {
+    BY_WORKER.key((session.worker.kind, &session.worker.name))
+}

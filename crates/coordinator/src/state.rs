@@ -1,0 +1,62 @@
+//! The coordinator's state as one value. `view` has its reads.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use quorate_state::{ChangeSet, Metadata, feature};
+
+use crate::command::CoordinatorCommand as Command;
+use crate::handlers::{database, dispatch};
+use crate::query::group;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::reply::CoordinatorReply as Reply;
+use crate::txn::{ObjectCounts, Txn};
+use crate::work::job;
+
+/// The coordinator's state. Cloning is O(1), and any number of threads can read a clone without locks.
+#[derive(Debug, Clone, Default)]
+pub struct CoordinatorState {
+    /// The rows and their counters.
+    pub metadata: Metadata,
+    /// The counts of the objects in the rows.
+    pub object_counts: ObjectCounts,
+}
+
+impl CoordinatorState {
+    /// The state before the first entry: the default database, feature level 1.
+    #[must_use]
+    pub fn genesis() -> Self {
+        let mut state = Self::default();
+        state.change(database::create_default);
+        state
+    }
+
+    /// Applies a command whose feature level has been reached. Returns its reply and its changes for
+    /// watchers. A rejection changes nothing.
+    pub fn apply(&mut self, command: &Command) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
+        self.metadata
+            .transact(&mut self.object_counts, |txn| dispatch::execute(txn, command))
+    }
+
+    /// Sets a feature level that is not below the current one, and writes the rows that it introduces.
+    pub fn raise_feature_level(&mut self, level: u32) -> Option<Arc<ChangeSet>> {
+        let ((), change_set) = self.change(|txn| {
+            let before = std::mem::replace(&mut txn.counters.feature_level, level);
+            if before < feature::WORK && level >= feature::WORK {
+                job::adopt(txn);
+                group::create_default(txn);
+            }
+        });
+        change_set
+    }
+
+    /// Commits a change that cannot be rejected.
+    pub(crate) fn change<T>(
+        &mut self,
+        change: impl FnOnce(&mut Txn<'_>) -> T,
+    ) -> (T, Option<Arc<ChangeSet>>) {
+        let handler = |txn: &mut Txn<'_>| Ok::<_, Infallible>(change(txn));
+        let Ok(committed) = self.metadata.transact(&mut self.object_counts, handler);
+        committed
+    }
+}

@@ -1,0 +1,34 @@
+//! The upper bound for allocating timestamps.
+//!
+//! Each reservation is a time range that no other reservation overlaps, whichever replica leads and however
+//! late a proposal commits. So no timestamp is allocated twice. The leader allocates timestamps within its
+//! range from memory, because there can be millions a second.
+
+use quorate_format::v1;
+use quorate_state::{Rows, Table, TableTag, Value};
+
+pub(crate) const BOUND: Table<(), Bound> = Table::new(TableTag::TimestampBound);
+
+/// All allocated timestamps are before this millisecond.
+pub(crate) struct Bound(pub(crate) u64);
+
+impl Value<()> for Bound {
+    fn encode(&self) -> Vec<u8> {
+        prost::Message::encode_to_vec(&v1::TimestampBoundRow { until_ms: self.0 })
+    }
+
+    fn decode((): (), bytes: &[u8]) -> Option<Self> {
+        let row: v1::TimestampBoundRow = prost::Message::decode(bytes).ok()?;
+        Some(Self(row.until_ms))
+    }
+}
+
+/// The first millisecond that is not reserved; 0 before the first reservation.
+pub(crate) fn bound_ms(rows: &impl Rows) -> u64 {
+    BOUND.get(rows, ()).map_or(0, |bound| bound.0)
+}
+
+/// Whether a row of this table is valid.
+pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
+    BOUND.decode(key, value).is_some()
+}

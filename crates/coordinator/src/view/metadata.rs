@@ -1,0 +1,71 @@
+//! Reads of the counters, and of the resources and changes that watchers see.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_state::{Compacted, HistoryIter, Row};
+use quorate_types::{LogTime, Revision};
+
+use crate::resource::{Resource, ResourceKind};
+use crate::state::CoordinatorState;
+use crate::timestamp;
+use crate::work::leadership;
+
+impl CoordinatorState {
+    /// Revision of the metadata.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.metadata.rows.revision()
+    }
+
+    /// The highest proposer timestamp in the log so far.
+    #[must_use]
+    pub fn log_time(&self) -> LogTime {
+        self.metadata.log_time
+    }
+
+    /// The Unix time, in milliseconds, from which no timestamp has been allocated.
+    #[must_use]
+    pub fn timestamp_bound_ms(&self) -> u64 {
+        timestamp::bound_ms(&self.metadata.rows)
+    }
+
+    /// The replicated feature level.
+    #[must_use]
+    pub fn feature_level(&self) -> u32 {
+        self.metadata.counters.feature_level
+    }
+
+    /// The last id that was allocated, for any kind of object. Objects created later have larger ids.
+    #[must_use]
+    pub fn last_id(&self) -> u64 {
+        self.metadata.counters.last_id
+    }
+
+    /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
+    /// image.
+    ///
+    /// # Errors
+    /// [`Compacted`] names the floor when `from` lies below it.
+    pub fn history(&self, from: Revision) -> Result<HistoryIter, Compacted> {
+        self.metadata.rows.history().since(from)
+    }
+
+    /// The first revision whose changes are kept.
+    #[must_use]
+    pub fn history_floor(&self) -> Revision {
+        self.metadata.rows.history().floor()
+    }
+
+    /// The current resources of a kind in key order, each with the revision of its last change. The iterator
+    /// does not borrow the image.
+    pub fn resources(&self, kind: ResourceKind) -> impl Iterator<Item = (Revision, Resource)> + Send + use<> {
+        let meta = &self.metadata.rows;
+        let rows: Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send> = match kind {
+            // These rows share their table with all other assignments, of which there may be millions.
+            ResourceKind::ShardLeadership => Box::new(leadership::rows(meta)),
+            _ => Box::new(meta.cursor(kind.prefix())),
+        };
+        rows.filter_map(|(key, row)| Some((row.mod_revision, Resource::read(&key, &row.value)?)))
+    }
+}

@@ -1,0 +1,149 @@
+//! Reads of loaded collections and resource groups.
+
+use quorate_state::{Page, PageRequest};
+
+use crate::catalog::collection::Collection;
+use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
+use crate::query;
+use crate::query::group::{self, Balance, ResourceGroup};
+use crate::query::load::{self, Load};
+use crate::query::read::{LoadProgress, ServedSegment, ShardLeader};
+use crate::query::view::ShardSegment;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session::Session;
+use crate::state::CoordinatorState;
+use crate::work;
+use crate::work::item::Work;
+
+impl CoordinatorState {
+    /// The load of a collection; `None` if it is not loaded.
+    #[must_use]
+    pub fn load(&self, collection: CollectionId) -> Option<Load> {
+        load::get(&self.metadata.rows, collection)
+    }
+
+    /// The load of a collection.
+    ///
+    /// # Errors
+    /// A rejection if the collection is not loaded.
+    pub fn describe_load(&self, collection: &Collection) -> Result<Load, Rejection> {
+        load::loaded(&self.metadata.rows, collection)
+    }
+
+    /// All loads, in order of collection id.
+    pub fn loads(&self) -> impl Iterator<Item = Load> + use<'_> {
+        self.loads_after(CollectionId(0))
+    }
+
+    /// The loads after `collection`, which need not be loaded any more.
+    pub fn loads_after(&self, collection: CollectionId) -> impl Iterator<Item = Load> + use<'_> {
+        load::all_after(&self.metadata.rows, collection)
+    }
+
+    /// The progress of a load. O(segments of the collection).
+    #[must_use]
+    pub fn load_progress(&self, load: &Load) -> LoadProgress {
+        query::read::progress(&self.metadata.rows, load)
+    }
+
+    /// The leaders of all shards that have one, ordered by shard and replica.
+    #[must_use]
+    pub fn shard_leaders(&self, load: &Load) -> Vec<ShardLeader> {
+        query::read::leaders(&self.metadata.rows, load)
+    }
+
+    /// The live query nodes that have assignments of a collection, in name order, each with the replica that
+    /// it serves.
+    #[must_use]
+    pub fn replica_nodes(&self, collection: CollectionId) -> Vec<(QueryReplicaId, Session)> {
+        query::read::nodes(&self.metadata.rows, collection)
+    }
+
+    /// The replica of a collection that a worker has assignments of. There is at most one.
+    #[must_use]
+    pub fn replica_at(&self, worker: WorkerId, collection: CollectionId) -> Option<QueryReplicaId> {
+        work::replica_at(&self.metadata.rows, worker, collection)
+    }
+
+    /// Lists the segments of a replica in id order.
+    pub fn list_served_segments(
+        &self,
+        collection: CollectionId,
+        replica: QueryReplicaId,
+        page: &PageRequest,
+    ) -> Result<Page<ServedSegment>, Rejection> {
+        query::read::segments(&self.metadata.rows, collection, replica, page)
+    }
+
+    /// A resource group by its name. An empty name means the default group.
+    pub fn describe_resource_group(&self, name: &str) -> Result<ResourceGroup, Rejection> {
+        group::describe(&self.metadata.rows, name)
+    }
+
+    /// All resource groups, in name order.
+    pub fn resource_groups(&self) -> impl Iterator<Item = ResourceGroup> + use<'_> {
+        group::groups(&self.metadata.rows)
+    }
+
+    /// The live query nodes of a resource group, in name order.
+    pub fn resource_group_nodes<'a>(&'a self, group: &'a str) -> impl Iterator<Item = Session> + use<'a> {
+        group::nodes_of(&self.metadata.rows, group)
+    }
+
+    /// The resource group of a worker; `None` when the worker is gone.
+    #[must_use]
+    pub fn resource_group_of(&self, worker: WorkerId) -> Option<String> {
+        let session = work::worker::session(&self.metadata.rows, worker)?;
+        Some(group::group_of(&self.metadata.rows, &session.worker))
+    }
+
+    /// The setting for automatic rebalancing.
+    #[must_use]
+    pub fn balance(&self) -> Balance {
+        group::balance(&self.metadata.rows)
+    }
+}
+
+/// The views sent to shard leaders. A shard is identified by its [`Work::QueryChannel`].
+impl CoordinatorState {
+    /// The workers that lead a shard of a replica, or are about to.
+    #[must_use]
+    pub fn leaders(&self, shard: Work) -> Vec<WorkerId> {
+        query::view::leaders(&self.metadata.rows, shard)
+    }
+
+    /// The shard to which the segment of a [`Work::QuerySegment`] belongs; `None` when there is no such
+    /// segment.
+    #[must_use]
+    pub fn shard_of(&self, work: Work) -> Option<Work> {
+        let (collection, replica, segment) = work.parts();
+        let (replica, segment) = (QueryReplicaId(replica), SegmentId(segment));
+        query::view::shard_of(&self.metadata.rows, collection, replica, segment)
+    }
+
+    /// A segment in a shard's view; `None` if it is not searched.
+    #[must_use]
+    pub fn shard_segment(&self, shard: Work, segment: SegmentId) -> Option<ShardSegment> {
+        let (collection, replica, _) = shard.parts();
+        query::view::find(&self.metadata.rows, collection, QueryReplicaId(replica), segment)
+    }
+
+    /// The segments of a shard whose rows still come through its channel.
+    pub fn open_shard_segments(&self, shard: Work) -> impl Iterator<Item = ShardSegment> + use<'_> {
+        let (collection, _, shard) = shard.parts();
+        query::view::open(&self.metadata.rows, collection, shard as u32)
+    }
+
+    /// The flushed segments of a shard in id order, after `after`. Scans the segments of the whole
+    /// collection, and yields `None` for those of another shard or not searched, so that the caller can stop
+    /// at any point.
+    pub fn flushed_shard_segments(
+        &self,
+        shard: Work,
+        after: SegmentId,
+    ) -> impl Iterator<Item = (SegmentId, Option<ShardSegment>)> + use<'_> {
+        let (collection, replica, shard) = shard.parts();
+        let replica = QueryReplicaId(replica);
+        query::view::flushed(&self.metadata.rows, collection, replica, shard as u32, after)
+    }
+}

@@ -1,0 +1,50 @@
+//! Reads of sessions and their leases.
+
+use quorate_state::{Page, PageRequest};
+use quorate_types::Epoch;
+
+use crate::lease::{self, Lease};
+use crate::object_id::LeaseId;
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session::{self, Session, WorkerKind};
+use crate::state::CoordinatorState;
+
+impl CoordinatorState {
+    /// A live session by its id.
+    #[must_use]
+    pub fn session(&self, id: LeaseId) -> Option<Session> {
+        session::get(&self.metadata.rows, id)
+    }
+
+    /// The live session of a worker.
+    #[must_use]
+    pub fn session_of(&self, kind: WorkerKind, name: &str) -> Option<Session> {
+        session::of_worker(&self.metadata.rows, kind, name)
+    }
+
+    /// Whether this session and epoch are current, and so not fenced.
+    #[must_use]
+    pub fn session_is_live(&self, id: LeaseId, epoch: Epoch) -> bool {
+        session::is_live(&self.metadata.rows, id, epoch)
+    }
+
+    /// Lists the sessions of one kind or of all, ordered by kind and name.
+    pub fn list_sessions(
+        &self,
+        kind: Option<WorkerKind>,
+        page: &PageRequest,
+    ) -> Result<Page<Session>, Rejection> {
+        session::list(&self.metadata.rows, kind, page)
+    }
+
+    /// A lease by its id.
+    #[must_use]
+    pub fn lease(&self, id: LeaseId) -> Option<Lease> {
+        lease::get(&self.metadata.rows, id)
+    }
+
+    /// All session leases, in id order. A new leader starts a timer for each.
+    pub fn leases(&self) -> impl Iterator<Item = Lease> + use<'_> {
+        lease::all(&self.metadata.rows)
+    }
+}

@@ -1,0 +1,268 @@
+//! Determines which workers must be notified of a change.
+//!
+//! Every change to what a worker should do produces an update for it, but its own confirmation of an
+//! assignment does not. A current or upcoming shard leader gets an update for each segment whose
+//! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives the full view once, and then these
+//! updates, knows the view at every revision.
+
+use quorate_state::{Change, FixedKey, Row, TableTag};
+use quorate_types::Epoch;
+
+use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
+use crate::query::{handoff, load};
+use crate::state::CoordinatorState;
+use crate::work;
+use crate::work::item::{Work, WorkKind};
+use crate::work::row::{ASSIGNMENTS, Assignment, WORK_ITEMS};
+use crate::work::state::WorkState;
+
+/// An update that a worker must be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WorkerUpdate {
+    /// The worker was added or removed, or started or stopped draining.
+    Worker,
+    /// The worker must load, reload or release this item, or no longer has it.
+    Work(Work),
+    /// In a shard that the worker leads, a segment may be searched elsewhere now.
+    Segment(Work, SegmentId),
+    /// A node that serves segments of such a shard has restarted, perhaps at another address.
+    Node(Work, WorkerId),
+}
+
+impl CoordinatorState {
+    /// The workers that a change affects, each with its update. The image must include the change, and may
+    /// include later ones, because a worker that became a shard leader since then gets the full view anyway.
+    #[must_use]
+    pub fn worker_updates(&self, change: &Change) -> Vec<(WorkerId, WorkerUpdate)> {
+        let mut updates = Vec::new();
+        self.collect_updates(change, &mut updates);
+        updates
+    }
+
+    /// The return value only serves to exit early with `?`.
+    fn collect_updates(&self, change: &Change, updates: &mut Vec<(WorkerId, WorkerUpdate)>) -> Option<()> {
+        match TableTag::of(&change.key)? {
+            TableTag::Assignment => {
+                let (old, new) = decode_both(change, |key, value| ASSIGNMENTS.decode(key, value));
+                let desired = |assignment: &Assignment| (assignment.release, assignment.generation);
+                let ((worker, work), _) = <(WorkerId, Work)>::read(&change.key[1..])?;
+                if old.as_ref().map(desired) != new.as_ref().map(desired) {
+                    updates.push((worker, WorkerUpdate::Work(work)));
+                }
+                // Only a first confirmation matters here. Losing an item also changes its holder, which is
+                // handled below.
+                let has_reported_held = |assignment: Assignment| assignment.held_epoch != Epoch(0);
+                if old.map(has_reported_held) == Some(false) && new.map(has_reported_held) == Some(true) {
+                    self.notify_shard_leaders(work, updates);
+                }
+            }
+            TableTag::Worker => {
+                let (old, new) = decode_both(change, work::worker::read);
+                let (id, _) = WorkerId::read(&change.key[1..])?;
+                if old.as_ref().map(|worker| worker.draining) != new.as_ref().map(|worker| worker.draining) {
+                    updates.push((id, WorkerUpdate::Worker));
+                }
+                let (old, new) = (old?.session?, new?.session?);
+                if old != new {
+                    self.notify_of_restart(id, updates);
+                }
+            }
+            TableTag::Work => {
+                let (work, _) = Work::read(&change.key[1..])?;
+                if work.kind() == WorkKind::QuerySegment {
+                    let (old, new) = decode_both(change, |key, value| WORK_ITEMS.decode(key, value));
+                    let is_wanted = |work_state: &Option<WorkState>| {
+                        work_state.as_ref().is_some_and(|state| !state.retired)
+                    };
+                    let holder =
+                        |work_state: &Option<WorkState>| work_state.as_ref().and_then(|state| state.holder);
+                    // Assigning an unassigned item changes no location, because the new holder has not loaded it
+                    // yet.
+                    let has_left = holder(&old).is_some() && holder(&old) != holder(&new);
+                    if has_left || is_wanted(&old) != is_wanted(&new) {
+                        self.notify_shard_leaders(work, updates);
+                    }
+                }
+            }
+            TableTag::Handoff => {
+                let (old, new) = decode_both(change, handoff::waits);
+                if old != new {
+                    let ((collection, (replica, segment)), _) =
+                        <(CollectionId, (QueryReplicaId, SegmentId))>::read(&change.key[1..])?;
+                    let work = Work::QuerySegment {
+                        collection,
+                        replica,
+                        segment,
+                    };
+                    self.notify_shard_leaders(work, updates);
+                }
+            }
+            TableTag::OpenSegment => {
+                let ((collection, segment), _) = <(CollectionId, SegmentId)>::read(&change.key[1..])?;
+                self.notify_in_all_replicas(collection, segment, updates);
+            }
+            // A view lists a segment before the load has created its assignment, so no other row need change
+            // with it.
+            TableTag::DroppedSegment if change.after.is_some() => {
+                let ((_, (collection, segment)), _) =
+                    <(u64, (CollectionId, SegmentId))>::read(&change.key[1..])?;
+                self.notify_in_all_replicas(collection, segment, updates);
+            }
+            // Loading or releasing a partition changes the location of all its segments: resend the whole views.
+            TableTag::Load => {
+                let (old, new) = decode_both(change, load::read);
+                let (old, new) = (old?, new?);
+                if old.partitions != new.partitions {
+                    for replica in &new.replicas {
+                        for (shard, _) in
+                            self.work_items_of_scope(WorkKind::QueryChannel, new.collection, replica.id.0)
+                        {
+                            let leaders = self.leaders(shard).into_iter();
+                            updates.extend(leaders.map(|leader| (leader, WorkerUpdate::Work(shard))));
+                        }
+                    }
+                }
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn notify_in_all_replicas(
+        &self,
+        collection: CollectionId,
+        segment: SegmentId,
+        updates: &mut Vec<(WorkerId, WorkerUpdate)>,
+    ) {
+        for replica in self.load(collection).into_iter().flat_map(|load| load.replicas) {
+            let work = Work::QuerySegment {
+                collection,
+                replica: replica.id,
+                segment,
+            };
+            self.notify_shard_leaders(work, updates);
+        }
+    }
+
+    /// Notifies the shard's leaders that a segment's location may have changed.
+    fn notify_shard_leaders(&self, work: Work, updates: &mut Vec<(WorkerId, WorkerUpdate)>) {
+        let (collection, replica, segment) = work.parts();
+        let shards = match self.shard_of(work) {
+            Some(shard) => vec![shard],
+            // The segment is purged and its shard is unknown, so notify the leaders of all shards.
+            None => {
+                let all = self.work_items_of_scope(WorkKind::QueryChannel, collection, replica);
+                all.map(|(shard, _)| shard).collect()
+            }
+        };
+        for shard in shards {
+            let leaders = self.leaders(shard).into_iter();
+            updates.extend(leaders.map(|leader| (leader, WorkerUpdate::Segment(shard, SegmentId(segment)))));
+        }
+    }
+
+    /// Notifies the leaders of the replicas that a restarted node serves.
+    fn notify_of_restart(&self, node: WorkerId, updates: &mut Vec<(WorkerId, WorkerUpdate)>) {
+        let (replica, segment) = (QueryReplicaId(u64::MAX), SegmentId(u64::MAX));
+        let mut after = Work::QuerySegment {
+            collection: CollectionId(0),
+            replica,
+            segment,
+        };
+        let next = |after| Some(self.assignments_after(node, Some(after)).next()?.work);
+        while let Some(Work::QuerySegment {
+            collection,
+            replica: served,
+            ..
+        }) = next(after)
+        {
+            for (shard, _) in self.work_items_of_scope(WorkKind::QueryChannel, collection, served.0) {
+                let leaders = self.leaders(shard).into_iter();
+                updates.extend(leaders.map(|leader| (leader, WorkerUpdate::Node(shard, node))));
+            }
+            // Skip to the next collection, because a worker serves at most one replica of each.
+            after = Work::QuerySegment {
+                collection,
+                replica,
+                segment,
+            };
+        }
+    }
+}
+
+/// Decodes the row before and after a change with `read`.
+fn decode_both<T>(change: &Change, read: impl Fn(&[u8], &[u8]) -> Option<T>) -> (Option<T>, Option<T>) {
+    let side = |row: Option<&Row>| read(&change.key, &row?.value);
+    (side(change.before.as_deref()), side(change.after.as_deref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_state::feature;
+
+    use super::*;
+    use crate::command::{CoordinatorCommand as Command, OpenSession};
+    use crate::fixture::{Log, create, drop_named, worker};
+    use crate::object_id::LeaseId;
+    use crate::session::WorkerKind;
+    use crate::work::command::{WorkCommand, WorkMove, WorkReport, WorkStatus};
+
+    #[test]
+    fn worker_is_notified_of_assignments_but_not_of_its_confirmations() {
+        let mut log = Log::at_level(feature::WORK);
+        let mut data_node = worker("d1");
+        data_node.kind = WorkerKind::DataNode;
+        let open = OpenSession {
+            worker: data_node,
+            ttl_ms: 10_000,
+        };
+
+        for command in [create("c"), Command::OpenSession(open)] {
+            log.apply(&command).expect("accepted");
+        }
+        let image = log.image();
+        let worker = image.workers().next().expect("a worker").id;
+        let session = image.session(LeaseId(worker.0)).expect("its session");
+        let mut free = image.unassigned_work(WorkKind::DataChannel);
+        let (_, work) = free.next().expect("a channel");
+        let report = |status| {
+            Command::Work(WorkCommand::Report {
+                session: session.id,
+                epoch: session.epoch,
+                reports: vec![WorkReport { work, status }],
+            })
+        };
+        let planned = WorkMove {
+            work,
+            from: None,
+            to: worker,
+        };
+        let draining = true;
+        let about = (worker, WorkerUpdate::Work(work));
+        let steps = [
+            (
+                "given",
+                Command::Work(WorkCommand::Assign { moves: vec![planned] }),
+                vec![about],
+            ),
+            ("held", report(WorkStatus::Held { generation: 0 }), vec![]),
+            (
+                "drained",
+                Command::Work(WorkCommand::Drain { worker, draining }),
+                vec![(worker, WorkerUpdate::Worker)],
+            ),
+            ("to be released", drop_named("c"), vec![about]),
+            ("released", report(WorkStatus::Released), vec![about]),
+        ];
+        for (name, command, want) in steps {
+            let from = log.image().revision().next();
+            log.apply(&command)
+                .unwrap_or_else(|rejection| panic!("{name}: {rejection}"));
+            let image = log.image();
+            let sets: Vec<_> = image.history(from).expect("it is kept").collect();
+            let changes = sets.iter().flat_map(|set| &set.changes);
+            let updates: Vec<_> = changes.flat_map(|change| image.worker_updates(change)).collect();
+            assert_eq!(updates, want, "{name}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Audits the assignment tables, by recomputing from the work items every row that [`super::board`] derives.
+
+use std::collections::BTreeMap;
+
+use quorate_state::{FixedKey, Inconsistency, TableTag};
+
+use super::item::{Work, WorkKind};
+use super::job;
+use super::row::{ASSIGNMENTS, Assignment, UNASSIGNED, WORK_ITEMS, queue_key};
+use super::state::WorkState;
+use super::worker::{self, WorkLoad, WorkerState};
+use crate::object_id::{LeaseId, WorkerId};
+
+/// The rows collected for the assignment audit.
+#[derive(Default)]
+pub(crate) struct WorkAudit {
+    work_items: Vec<(Work, WorkState)>,
+    assignments: BTreeMap<(WorkerId, Work), Assignment>,
+    free: Vec<Vec<u8>>,
+    workers: BTreeMap<WorkerId, WorkerState>,
+}
+
+impl WorkAudit {
+    /// Records a row. Returns `None` if it cannot be decoded.
+    pub(crate) fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        match TableTag::of(key)? {
+            TableTag::Work => {
+                let work_state = WORK_ITEMS.decode(key, value)?;
+                self.work_items.push((Work::read(&key[1..])?.0, work_state));
+            }
+            TableTag::Assignment => {
+                let (assigned, _) = <(WorkerId, Work)>::read(&key[1..])?;
+                self.assignments.insert(assigned, ASSIGNMENTS.decode(key, value)?);
+            }
+            TableTag::UnassignedWork => {
+                UNASSIGNED.decode(key, value)?;
+                self.free.push(key.to_vec());
+            }
+            TableTag::Worker => {
+                let worker = worker::read(key, value)?;
+                self.workers.insert(worker.id, worker);
+            }
+            TableTag::Job => job::check(key, value).then_some(())?,
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Compares the recorded rows with what the work items imply, and the workers with the `sessions` that
+    /// accept assignments.
+    pub(crate) fn check(&mut self, sessions: &[(WorkerId, LeaseId)]) -> Result<(), Inconsistency> {
+        let object = |what, id: u64| Err(Inconsistency::Object { what, id });
+        let mut loads: BTreeMap<(WorkerId, WorkKind), (u64, u64)> = BTreeMap::new();
+        let mut free = Vec::new();
+        for (work, work_state) in &self.work_items {
+            let kind = work.kind();
+            for (worker, release) in work_state.assigned(kind.is_exclusive()) {
+                let is_valid = self.assignments.remove(&(worker, *work)).is_some_and(|actual| {
+                    (actual.release, actual.generation) == (release, work_state.generation)
+                });
+                if !is_valid {
+                    return object("an assignment of worker", worker.0);
+                }
+                let load = loads.entry((worker, kind)).or_default();
+                *load = (load.0 + 1, load.1.saturating_add(work_state.weight));
+            }
+            if work_state.is_free() {
+                free.push(UNASSIGNED.key(queue_key(*work, work_state)));
+            }
+            if work_state.can_be_deleted() {
+                return object("a work without a purpose in collection", work.collection().0);
+            }
+        }
+        if let Some(((worker, _), _)) = self.assignments.first_key_value() {
+            return object("an assignment of worker", worker.0);
+        }
+        free.sort_unstable();
+        if free != self.free {
+            return object("the list of unassigned work", free.len() as u64);
+        }
+        for (id, worker) in &self.workers {
+            let load = |kind: &WorkKind| {
+                let &(count, weight) = loads.get(&(*id, *kind))?;
+                Some(WorkLoad {
+                    kind: *kind,
+                    count,
+                    weight,
+                })
+            };
+            let counted: Vec<_> = WorkKind::ALL.iter().filter_map(load).collect();
+            if counted != worker.loads {
+                return object("the load of worker", id.0);
+            }
+        }
+        if let Some((id, _)) = loads.keys().find(|(id, _)| !self.workers.contains_key(id)) {
+            return object("the load of worker", id.0);
+        }
+        let mut live: Vec<_> = sessions.to_vec();
+        live.sort_unstable();
+        let known = self.workers.values();
+        let known: Vec<_> = known
+            .filter_map(|worker| Some((worker.id, worker.session?)))
+            .collect();
+        if live != known {
+            return object("a session among workers", known.len() as u64);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! The commands on assignments, their results, and the stored form of both.
+
+use quorate_format::v1;
+use quorate_format::v1::work_command::Command as StoredCommand;
+use quorate_format::v1::work_reply::Reply as StoredReply;
+use quorate_format::v1::work_report::Said as StoredStatus;
+use quorate_state::{stored_enum, stored_required, stored_struct, stored_with};
+use quorate_types::Epoch;
+
+use super::item::{Work, WorkKind};
+use super::job::Job;
+use crate::object_id::{CollectionId, LeaseId, WorkerId};
+
+/// A change to which worker has which assignment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WorkCommand {
+    /// Assigns work items to workers. Each move that is out of date is rejected on its own.
+    Assign {
+        /// The moves, which are applied in order.
+        moves: Vec<WorkMove>,
+    },
+    /// Moves one work item at an operator's request. The balancer leaves it there for a while.
+    Move(WorkMove),
+    /// Records a worker's reports on its assignments.
+    Report {
+        /// The worker's session.
+        session: LeaseId,
+        /// The session's epoch.
+        epoch: Epoch,
+        /// The reports, which are applied in order.
+        reports: Vec<WorkReport>,
+    },
+    /// Reclaims a batch of assignments from a worker whose session has ended.
+    Reclaim {
+        /// The worker.
+        worker: WorkerId,
+    },
+    /// Starts or stops draining a worker.
+    Drain {
+        /// The worker.
+        worker: WorkerId,
+        /// True moves its assignments away, and false lets it accept work again.
+        draining: bool,
+    },
+    /// Runs the next step of a background job.
+    Step(Job),
+}
+
+/// A planned assignment of a work item.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WorkMove {
+    /// The work item.
+    pub work: Work,
+    /// The holder that the planner saw.
+    pub from: Option<WorkerId>,
+    /// The new holder.
+    pub to: WorkerId,
+}
+
+/// A worker's report on one assignment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkReport {
+    /// The work item.
+    pub work: Work,
+    /// The reported status.
+    pub status: WorkStatus,
+}
+
+/// The status that a worker reports for an assignment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WorkStatus {
+    /// The worker holds the item.
+    Held {
+        /// The generation that it has loaded.
+        generation: u32,
+    },
+    /// The worker has released the item.
+    Released,
+    /// The worker could not load the item, or has lost it.
+    Failed {
+        /// The error message, which is truncated if it is too long.
+        why: String,
+    },
+    /// The worker has built an index.
+    Built(BuiltIndex),
+}
+
+/// The output of an index task.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BuiltIndex {
+    /// The files, in the order in which they are read.
+    pub files: Vec<String>,
+    /// The total size of the files.
+    pub bytes: u64,
+}
+
+/// The result of a [`WorkCommand`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WorkReply {
+    /// The numbers of moves that were applied and rejected.
+    #[allow(missing_docs)]
+    Assigned { done: u32, rejected: u32 },
+    /// The indexes of the reports that were out of date and ignored.
+    #[allow(missing_docs)]
+    Reported { stale: Vec<u32> },
+    /// The number of assignments reclaimed, and whether more remain.
+    #[allow(missing_docs)]
+    Reclaimed { done: u32, more: bool },
+    /// The worker's draining flag was set.
+    Drained,
+    /// Whether the background job is finished.
+    #[allow(missing_docs)]
+    Stepped { done: bool },
+}
+
+stored_enum! {
+    WorkCommand <=> StoredCommand {
+        Assign { moves } <=> Assign(v1::AssignWork { moves });
+        Move(planned) <=> Move(planned);
+        Report { session, epoch, reports } <=> Report(v1::ReportWork { session_id: session, epoch, reports });
+        Reclaim { worker } <=> Reclaim(v1::ReclaimWork { worker_id: worker });
+        Drain { worker, draining } <=> Drain(v1::DrainWorker { worker_id: worker, draining });
+        Step(job) <=> Step(job);
+    }
+}
+
+stored_enum! {
+    WorkStatus <=> StoredStatus {
+        Held { generation } <=> Held(generation);
+        Released <=> Released;
+        Failed { why } <=> Failed(why);
+        Built(built) <=> Built(built);
+    }
+}
+
+stored_enum! {
+    WorkReply <=> StoredReply {
+        Assigned { done, rejected } <=> Assigned(v1::WorkCounted { done, left: rejected });
+        Reported { stale } <=> Reported(v1::WorkReported { stale });
+        Reclaimed { done, more } <=> Reclaimed(v1::WorkCounted { done, left: more });
+        Drained <=> Drained;
+        Stepped { done } <=> Stepped(done);
+    }
+}
+
+stored_struct! {
+    WorkMove <=> v1::WorkMove { work, from, to }
+    WorkReport <=> v1::WorkReport { work; said: status }
+    BuiltIndex <=> v1::BuiltIndex { files, bytes }
+    Job <=> v1::StepChore { kind, part; collection_id: collection }
+}
+
+stored_with! {
+    Work => v1::Work, "a kind of assignment",
+        |work| {
+            let (collection, scope, part) = work.parts();
+            v1::Work { kind: work.kind().number(), collection_id: collection.0, scope, part }
+        },
+        |work| {
+            let kind = WorkKind::from_number(work.kind)?;
+            Work::from_parts(kind, CollectionId(work.collection_id), work.scope, work.part)
+        };
+}
+
+stored_required!(Work <=> v1::Work);

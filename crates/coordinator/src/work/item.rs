@@ -1,0 +1,197 @@
+//! The kinds of work item, and what identifies an item.
+
+use quorate_state::{FixedKey, code_key, codes};
+
+use crate::object_id::{CollectionId, IndexId, QueryReplicaId, SegmentId};
+use crate::session::WorkerKind;
+
+codes! {
+    /// The kind of a work item.
+    WorkKind {
+        DataChannel = 1 => "data channel",
+        QueryChannel = 2 => "query channel",
+        QuerySegment = 3 => "query segment",
+        IndexTask = 4 => "index task",
+    }
+}
+
+impl WorkKind {
+    /// The kind of worker that such items are assigned to.
+    #[must_use]
+    pub fn worker(self) -> WorkerKind {
+        match self {
+            Self::DataChannel => WorkerKind::DataNode,
+            Self::QueryChannel | Self::QuerySegment => WorkerKind::QueryNode,
+            Self::IndexTask => WorkerKind::IndexNode,
+        }
+    }
+
+    /// Whether this is a task that runs to completion, so that holding it does not yet mean success.
+    #[must_use]
+    pub fn ends(self) -> bool {
+        self == Self::IndexTask
+    }
+
+    /// Whether two workers must never hold such an item at once, even while it moves.
+    #[must_use]
+    pub fn is_exclusive(self) -> bool {
+        matches!(self, Self::DataChannel | Self::IndexTask)
+    }
+}
+
+/// A work item: one thing that can be assigned to a worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Work {
+    /// Consuming a shard's channel, and writing its rows into segments.
+    DataChannel {
+        /// The collection.
+        collection: CollectionId,
+        /// The index of the shard in the collection, from 0.
+        shard: u32,
+    },
+    /// Leading a shard of a replica: serving the rows that are not flushed yet, and knowing which nodes serve
+    /// the rest.
+    QueryChannel {
+        /// The collection.
+        collection: CollectionId,
+        /// The replica.
+        replica: QueryReplicaId,
+        /// The index of the shard in the collection, from 0.
+        shard: u32,
+    },
+    /// Serving a segment in a replica.
+    QuerySegment {
+        /// The collection.
+        collection: CollectionId,
+        /// The replica.
+        replica: QueryReplicaId,
+        /// The segment.
+        segment: SegmentId,
+    },
+    /// Building an index for a segment.
+    IndexTask {
+        /// The collection.
+        collection: CollectionId,
+        /// The segment.
+        segment: SegmentId,
+        /// The index.
+        index: IndexId,
+    },
+}
+
+impl Work {
+    /// The kind of the item.
+    #[must_use]
+    pub fn kind(&self) -> WorkKind {
+        match self {
+            Self::DataChannel { .. } => WorkKind::DataChannel,
+            Self::QueryChannel { .. } => WorkKind::QueryChannel,
+            Self::QuerySegment { .. } => WorkKind::QuerySegment,
+            Self::IndexTask { .. } => WorkKind::IndexTask,
+        }
+    }
+
+    /// The collection of the item.
+    #[must_use]
+    pub fn collection(&self) -> CollectionId {
+        self.parts().0
+    }
+
+    /// The three numbers that identify the item in keys, log entries and the API: the collection, the scope
+    /// (the served replica, the indexed segment, or 0), and the part (the shard, the segment or the index).
+    #[must_use]
+    pub fn parts(&self) -> (CollectionId, u64, u64) {
+        match *self {
+            Self::DataChannel { collection, shard } => (collection, 0, shard.into()),
+            Self::QueryChannel {
+                collection,
+                replica,
+                shard,
+            } => (collection, replica.0, shard.into()),
+            Self::QuerySegment {
+                collection,
+                replica,
+                segment,
+            } => (collection, replica.0, segment.0),
+            Self::IndexTask {
+                collection,
+                segment,
+                index,
+            } => (collection, segment.0, index.0),
+        }
+    }
+
+    /// The inverse of [`Self::parts`]. Returns `None` if the numbers are invalid for the kind.
+    #[must_use]
+    pub fn from_parts(kind: WorkKind, collection: CollectionId, scope: u64, part: u64) -> Option<Self> {
+        Some(match kind {
+            WorkKind::DataChannel => Self::DataChannel {
+                collection,
+                shard: (scope == 0).then(|| u32::try_from(part).ok()).flatten()?,
+            },
+            WorkKind::QueryChannel => Self::QueryChannel {
+                collection,
+                replica: QueryReplicaId(scope),
+                shard: u32::try_from(part).ok()?,
+            },
+            WorkKind::QuerySegment => Self::QuerySegment {
+                collection,
+                replica: QueryReplicaId(scope),
+                segment: SegmentId(part),
+            },
+            WorkKind::IndexTask => Self::IndexTask {
+                collection,
+                segment: SegmentId(scope),
+                index: IndexId(part),
+            },
+        })
+    }
+}
+
+impl std::fmt::Display for Work {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::DataChannel { collection, shard } => {
+                write!(f, "the channel of shard {shard} of collection {collection}")
+            }
+            Self::QueryChannel {
+                collection,
+                replica,
+                shard,
+            } => write!(f, "shard {shard} of replica {replica} of collection {collection}"),
+            Self::QuerySegment {
+                collection,
+                replica,
+                segment,
+            } => write!(
+                f,
+                "segment {segment} in replica {replica} of collection {collection}"
+            ),
+            Self::IndexTask {
+                collection,
+                segment,
+                index,
+            } => write!(
+                f,
+                "index {index} for segment {segment} of collection {collection}"
+            ),
+        }
+    }
+}
+
+code_key!(WorkKind);
+
+/// The kind and the collection come first, so the items of one kind in a collection, or in a replica, form a
+/// range.
+impl FixedKey for Work {
+    fn write(self, out: &mut Vec<u8>) {
+        let (collection, scope, part) = self.parts();
+        (self.kind(), (collection, (scope, part))).write(out);
+    }
+
+    fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let ((kind, (collection, (scope, part))), rest) =
+            <(WorkKind, (CollectionId, (u64, u64)))>::read(bytes)?;
+        Some((Self::from_parts(kind, collection, scope, part)?, rest))
+    }
+}

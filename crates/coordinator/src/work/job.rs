@@ -1,0 +1,117 @@
+//! Background jobs, which change many rows in small steps so that no single command blocks the others.
+//!
+//! Each step touches a bounded number of rows, and stores where it stopped, so any leader can continue. A
+//! step that is proposed twice does the next part, and never the same one again. A handler only creates the
+//! job, with [`begin`]. The leader proposes the steps.
+
+use quorate_format::v1;
+use quorate_state::{FixedKey, Rows, Table, TableTag, Value, code_key, codes};
+
+use crate::object_id::CollectionId;
+use crate::txn::Txn;
+
+pub(crate) const JOBS: Table<(JobKind, (CollectionId, u64)), After> = Table::new(TableTag::Job);
+
+codes! {
+    /// The kind of a background job.
+    JobKind {
+        AdoptCollections = 1 => "channels for collections from before feature level 5",
+        AdoptSessions = 2 => "work for sessions from before feature level 5",
+        DropCollectionSegments = 10 => "segments of a dropped collection",
+        DropPartitionSegments = 11 => "segments of a dropped partition",
+        SealSegments = 12 => "the flush of a collection",
+        FlushAll = 13 => "the flush of all collections",
+        LoadReplicas = 20 => "what a replica is to serve",
+        ReleaseReplicas = 21 => "what a replica that is no more served",
+        BuildIndex = 30 => "builds of an index for the segments that are there",
+        RemoveIndex = 31 => "what was built of an index that is dropped",
+    }
+}
+
+code_key!(JobKind);
+
+/// Identifies a background job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Job {
+    /// The kind of job.
+    pub kind: JobKind,
+    /// The collection; 0 if the job is not about one.
+    pub collection: CollectionId,
+    /// The partition, replica, index or last segment id that the job applies to, or 0.
+    pub part: u64,
+}
+
+/// The id after which the next step continues.
+pub(crate) struct After(pub(crate) u64);
+
+impl<K> Value<K> for After {
+    fn encode(&self) -> Vec<u8> {
+        prost::Message::encode_to_vec(&v1::ChoreRow { after: self.0 })
+    }
+
+    fn decode(_: K, bytes: &[u8]) -> Option<Self> {
+        let row: v1::ChoreRow = prost::Message::decode(bytes).ok()?;
+        Some(Self(row.after))
+    }
+}
+
+impl Job {
+    pub(crate) fn key(self) -> (JobKind, (CollectionId, u64)) {
+        (self.kind, (self.collection, self.part))
+    }
+}
+
+/// Starts a job. One that is already running restarts from the beginning.
+pub(crate) fn begin(txn: &mut Txn<'_>, job: Job) {
+    JOBS.put(txn, job.key(), &After(0));
+}
+
+/// Starts the jobs that adopt collections and sessions from before the feature level of assignments.
+pub(crate) fn adopt(txn: &mut Txn<'_>) {
+    for kind in [JobKind::AdoptCollections, JobKind::AdoptSessions] {
+        let (collection, part) = (CollectionId(0), 0);
+        begin(
+            txn,
+            Job {
+                kind,
+                collection,
+                part,
+            },
+        );
+    }
+}
+
+/// Cancels a job, if it exists.
+pub(crate) fn end(txn: &mut Txn<'_>, job: Job) {
+    if JOBS.has(txn, job.key()) {
+        JOBS.delete(txn, job.key());
+    }
+}
+
+/// Cancels all jobs of a kind for a collection.
+pub(crate) fn end_all(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId) {
+    let all: Vec<_> = all(txn)
+        .filter(|job| (job.kind, job.collection) == (kind, collection))
+        .collect();
+    for job in all {
+        end(txn, job);
+    }
+}
+
+/// Whether a row of this table is valid.
+pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
+    JOBS.decode(key, value).is_some()
+}
+
+/// All unfinished jobs.
+pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Job> + use<'_, R> {
+    rows.scan(JOBS.start(), None).map(|(key, _)| {
+        let ((kind, (collection, part)), _) =
+            <(JobKind, (CollectionId, u64))>::read(&key[1..]).expect("a stored row decodes");
+        Job {
+            kind,
+            collection,
+            part,
+        }
+    })
+}

@@ -1,0 +1,85 @@
+//! Shard leaderships for watchers, derived from the assignments that query nodes have confirmed.
+//!
+//! Each leadership comes from one row, so every replica derives the same events from the same history, even
+//! much later. The current leaderships are found through the shards' work items, without scanning all
+//! assignments. Whether the node is live is recorded in its session, whose end is a separate event.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_state::{FixedKey, Keyspace, Row};
+use quorate_types::Epoch;
+
+use super::item::{Work, WorkKind};
+use super::row::{ASSIGNMENTS, WORK_ITEMS};
+use crate::object_id::{CollectionId, QueryReplicaId, WorkerId};
+
+/// A query node's report that it leads a shard of a replica. It is valid while the reporting session is live.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardLeadership {
+    /// The collection.
+    pub collection: CollectionId,
+    /// The replica.
+    pub replica: QueryReplicaId,
+    /// The index of the shard in the collection, from 0.
+    pub shard: u32,
+    /// The node.
+    pub worker: WorkerId,
+    /// The epoch of the reporting session.
+    pub epoch: Epoch,
+    /// Whether the node must release the shard, because it has another leader or is no longer loaded.
+    pub is_leaving: bool,
+}
+
+/// Whether an assignment's key is for leading a shard.
+pub(crate) fn is_leadership_key(key: &[u8]) -> bool {
+    work_of(key).is_some_and(|(_, work)| work.kind() == WorkKind::QueryChannel)
+}
+
+fn work_of(key: &[u8]) -> Option<(WorkerId, Work)> {
+    let (assigned, _) = <(WorkerId, Work)>::read(key.get(1..)?)?;
+    Some(assigned)
+}
+
+/// Decodes a leadership from an assignment row. `None` until the node has reported that it leads.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
+    let (worker, work) = work_of(key)?;
+    let Work::QueryChannel {
+        collection,
+        replica,
+        shard,
+    } = work
+    else {
+        return None;
+    };
+    let assignment = ASSIGNMENTS.decode(key, value)?;
+    (assignment.held_epoch != Epoch(0)).then_some(ShardLeadership {
+        collection,
+        replica,
+        shard,
+        worker,
+        epoch: assignment.held_epoch,
+        is_leaving: assignment.release,
+    })
+}
+
+/// The assignment rows that may be leaderships, ordered by shard. The iterator owns a clone of the keyspace.
+pub(crate) fn rows(rows: &Keyspace) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
+    let work_items = rows.cursor(WORK_ITEMS.prefix(WorkKind::QueryChannel));
+    let rows = rows.clone();
+    work_items.flat_map(move |(key, row)| of_work(&rows, &key, &row))
+}
+
+fn of_work(rows: &Keyspace, key: &[u8], row: &Row) -> Vec<(Bytes, Arc<Row>)> {
+    let (Some((work, _)), Some(work_state)) = (Work::read(&key[1..]), WORK_ITEMS.decode(key, &row.value))
+    else {
+        return Vec::new();
+    };
+    let assigned = work_state.assigned(work.kind().is_exclusive());
+    let found = assigned.filter_map(|(worker, _)| {
+        let key = ASSIGNMENTS.key((worker, work));
+        let row = rows.row(&key)?;
+        Some((Bytes::from(key), row))
+    });
+    found.collect()
+}

@@ -1,0 +1,31 @@
+//! Work items (channels, segments and index tasks), and their assignment to workers.
+//!
+//! An exclusive [`Work`] item goes to the next worker only after its holder has released it or is gone. Any
+//! other item is taken from its holder only after the next worker has loaded it, so it is served without a
+//! gap. A worker's report counts only under its live epoch. Unassigned items, each worker's assignments and
+//! those left by departed workers all have indexes, so the planner scans nothing else and a new leader
+//! rebuilds nothing.
+//!
+//! The domains create and change work items ([`ensure`], [`change`], [`retire`]). The planner on the leader
+//! chooses their workers ([`assign`]), and this module only validates its moves. Workers report the outcome
+//! ([`report`]).
+//!
+//! `holding` defines the state transitions, `board` maintains the derived rows, `worker` tracks each worker's
+//! load, and `assign` and `report` handle commands.
+
+pub(crate) mod audit;
+pub(crate) mod command;
+pub(crate) mod item;
+pub(crate) mod job;
+pub(crate) mod leadership;
+pub(crate) mod row;
+pub(crate) mod served;
+pub(crate) mod state;
+#[cfg(test)]
+mod tests;
+pub(crate) mod update;
+pub(crate) mod worker;
+
+pub(crate) use row::{next_after, of_collection, of_kind, of_scope, unassigned, work_state};
+pub(crate) use served::{has_reported_held, held_segments, replica_at, segments, segments_page};
+pub(crate) use update::{change, ensure, retire};

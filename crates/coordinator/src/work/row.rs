@@ -1,0 +1,143 @@
+//! The tables of work items and assignments, with their stored form and their scans.
+
+use quorate_format::v1;
+use quorate_state::{FixedKey, Rows, Table, TableTag, stored_row};
+use quorate_types::{Epoch, LogTime};
+
+use super::item::{Work, WorkKind};
+use super::state::WorkState;
+use crate::object_id::{CollectionId, WorkerId};
+
+/// The assignment state of each work item.
+pub(crate) const WORK_ITEMS: Table<Work, WorkState> = Table::new(TableTag::Work);
+/// The assignments of each worker.
+pub(crate) const ASSIGNMENTS: Table<(WorkerId, Work), Assignment> = Table::new(TableTag::Assignment);
+/// The unassigned work items, by kind and in placement order.
+pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, Work)), ()> = Table::new(TableTag::UnassignedWork);
+
+/// The order of an unassigned item: its priority, inverted so that higher ones come first, and its `free_at`.
+pub(crate) type QueueOrder = (u32, u64);
+
+/// A work item that is assigned to a worker, with the worker's last confirmation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Assignment {
+    /// The work item.
+    pub work: Work,
+    /// Whether the worker must release it.
+    pub release: bool,
+    /// The generation that the worker should hold.
+    pub generation: u32,
+    /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. An old epoch
+    /// means that the worker has restarted since.
+    pub held_epoch: Epoch,
+    /// The generation that the worker confirmed.
+    pub held_generation: u32,
+}
+
+impl Assignment {
+    /// Whether the worker has confirmed the current generation in `epoch`, its live epoch.
+    #[must_use]
+    pub fn is_held(&self, epoch: Epoch) -> bool {
+        self.held_epoch == epoch && self.held_generation == self.generation
+    }
+}
+
+pub(crate) fn queue_key(work: Work, work_state: &WorkState) -> (WorkKind, (QueueOrder, Work)) {
+    (
+        work.kind(),
+        ((u32::MAX - work_state.priority, work_state.free_at.0), work),
+    )
+}
+
+stored_row! {
+    WorkState <=> v1::WorkRow {
+        holder, next, former, retired, generation, weight, priority, failures, failure;
+        free_at_ms: free_at, stays_until_ms: stays_until
+    }
+    key Work = _ => [];
+
+    Assignment <=> v1::AssignmentRow { release, generation, held_epoch, held_generation }
+    key (WorkerId, Work) = (_, work) => [work];
+}
+
+/// The assignment state of a work item; `None` if the item does not exist.
+pub(crate) fn work_state(rows: &impl Rows, work: Work) -> Option<WorkState> {
+    WORK_ITEMS.get(rows, work)
+}
+
+/// All work items of a kind in a collection, in key order, each with its assignment state.
+pub(crate) fn of_collection<R: Rows>(
+    rows: &R,
+    kind: WorkKind,
+    collection: CollectionId,
+) -> impl Iterator<Item = (Work, WorkState)> + use<'_, R> {
+    scan(rows, WORK_ITEMS.prefix((kind, collection)), None)
+}
+
+/// All work items of a kind, each with its assignment state.
+pub(crate) fn of_kind<R: Rows>(
+    rows: &R,
+    kind: WorkKind,
+) -> impl Iterator<Item = (Work, WorkState)> + use<'_, R> {
+    scan(rows, WORK_ITEMS.prefix(kind), None)
+}
+
+/// Like [`of_collection`], for one scope of [`Work::parts`]: a replica, or a segment that is being indexed.
+pub(crate) fn of_scope<R: Rows>(
+    rows: &R,
+    kind: WorkKind,
+    collection: CollectionId,
+    scope: u64,
+) -> impl Iterator<Item = (Work, WorkState)> + use<'_, R> {
+    scan(rows, WORK_ITEMS.prefix((kind, (collection, scope))), None)
+}
+
+/// The next work item of the same kind and collection.
+pub(crate) fn next_after(rows: &impl Rows, work: Work) -> Option<Work> {
+    let prefix = WORK_ITEMS.prefix((work.kind(), work.collection()));
+    let mut later = scan(rows, prefix, Some(&WORK_ITEMS.key(work)));
+    later.next().map(|(work, _)| work)
+}
+
+fn scan<'a, R: Rows>(
+    rows: &'a R,
+    prefix: Vec<u8>,
+    after: Option<&[u8]>,
+) -> impl Iterator<Item = (Work, WorkState)> + use<'a, R> {
+    WORK_ITEMS.scan(rows, prefix, after).map(|(key, work_state)| {
+        let (work, _) = Work::read(&key[1..]).expect("a stored row decodes");
+        (work, work_state)
+    })
+}
+
+/// An unassigned work item, and its position in the queue of its kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnassignedWork {
+    /// Items with a higher priority come first.
+    pub priority: u32,
+    /// The log time at which it became unassigned, or at which its backoff ends.
+    pub free_at: LogTime,
+    /// The work item.
+    pub work: Work,
+}
+
+/// The unassigned work items of a kind in placement order, after `after`. Items in backoff are included, with
+/// a `free_at` in the future.
+pub(crate) fn unassigned<R: Rows>(
+    rows: &R,
+    kind: WorkKind,
+    after: Option<UnassignedWork>,
+) -> impl Iterator<Item = UnassignedWork> + use<'_, R> {
+    let queue_key = |free: UnassignedWork| ((u32::MAX - free.priority, free.free_at.0), free.work);
+    let after = after.map(|free| UNASSIGNED.key((kind, queue_key(free))));
+    rows.scan(UNASSIGNED.prefix(kind), after.as_deref())
+        .map(|(key, _)| {
+            let ((_, ((inverted_priority, free_at), work)), _) =
+                <(WorkKind, (QueueOrder, Work))>::read(&key[1..]).expect("a stored row decodes");
+            UnassignedWork {
+                priority: u32::MAX - inverted_priority,
+                free_at: LogTime(free_at),
+                work,
+            }
+        })
+}

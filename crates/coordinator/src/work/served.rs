@@ -1,0 +1,121 @@
+//! Finds the workers that currently serve an item, from their confirmations and their live sessions.
+
+use std::collections::BTreeMap;
+
+use quorate_state::{FixedKey, Page, PageRequest, Rows};
+use quorate_types::Epoch;
+
+use super::item::{Work, WorkKind};
+use super::row::{ASSIGNMENTS, WORK_ITEMS};
+use super::state::WorkState;
+use super::worker;
+use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session;
+
+/// A cache of the live epoch of each worker.
+#[derive(Default)]
+pub(crate) struct LiveEpochs(BTreeMap<WorkerId, Option<Epoch>>);
+
+impl LiveEpochs {
+    /// The worker that has confirmed an item in its live epoch. A worker that is loading a newer generation
+    /// still serves the old one.
+    pub(crate) fn server(&mut self, rows: &impl Rows, work: Work) -> Option<WorkerId> {
+        let work_state = WORK_ITEMS.get(rows, work)?;
+        let mut assigned = work_state.assigned(work.kind().is_exclusive());
+        let server = assigned.find(|(worker, _)| {
+            let live = self.live(rows, *worker);
+            let assignment = ASSIGNMENTS.get(rows, (*worker, work));
+            assignment.is_some_and(|assignment| Some(assignment.held_epoch) == live)
+        });
+        server.map(|(worker, _)| worker)
+    }
+
+    fn live(&mut self, rows: &impl Rows, worker: WorkerId) -> Option<Epoch> {
+        let look_up = || worker::session(rows, worker).map(|session| session.epoch);
+        *self.0.entry(worker).or_insert_with(look_up)
+    }
+}
+
+/// Whether a worker has ever confirmed an assignment. It may have died or restarted since, which a caller
+/// notices when it contacts the worker.
+pub(crate) fn has_reported_held(rows: &impl Rows, worker: WorkerId, work: Work) -> bool {
+    let assignment = ASSIGNMENTS.get(rows, (worker, work));
+    assignment.is_some_and(|assignment| assignment.held_epoch != Epoch(0))
+}
+
+/// The segments of a collection that live workers serve, sorted by replica and segment. This equals
+/// [`LiveEpochs::server`] for every segment, but scans the workers' assignments, which is much faster than a
+/// lookup for each.
+pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, SegmentId)> {
+    let mut held = Vec::new();
+    for worker in worker::all(rows) {
+        let Some(session) = worker.session.and_then(|session| session::get(rows, session)) else {
+            continue;
+        };
+        let assigned = worker::assignments_of_kind(rows, worker.id, WorkKind::QuerySegment, Some(collection));
+        let confirmed = assigned.filter(|assigned| assigned.held_epoch == session.epoch);
+        held.extend(confirmed.map(|assigned| {
+            let (_, replica, segment) = assigned.work.parts();
+            (QueryReplicaId(replica), SegmentId(segment))
+        }));
+    }
+    held.sort_unstable();
+    held
+}
+
+/// The replica of a collection that a worker has assignments of. There is at most one.
+pub(crate) fn replica_at(
+    rows: &impl Rows,
+    worker: WorkerId,
+    collection: CollectionId,
+) -> Option<QueryReplicaId> {
+    [WorkKind::QueryChannel, WorkKind::QuerySegment]
+        .into_iter()
+        .find_map(|kind| {
+            let prefix = ASSIGNMENTS.prefix((worker, (kind, collection)));
+            let (_, first) = ASSIGNMENTS.scan(rows, prefix, None).next()?;
+            Some(QueryReplicaId(first.work.parts().1))
+        })
+}
+
+/// The segments that a replica serves or is releasing, after `after`.
+pub(crate) fn segments<R: Rows>(
+    rows: &R,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    after: SegmentId,
+) -> impl Iterator<Item = (SegmentId, WorkState)> + use<'_, R> {
+    let after = Work::QuerySegment {
+        collection,
+        replica,
+        segment: after,
+    };
+    let after = WORK_ITEMS.key(after);
+    WORK_ITEMS
+        .scan(rows, of_replica(collection, replica), Some(&after))
+        .map(|(key, work_state)| (SegmentId(read(&key).parts().2), work_state))
+}
+
+/// A page of [`segments`].
+pub(crate) fn segments_page<T>(
+    rows: &impl Rows,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    page: &PageRequest,
+    mut convert: impl FnMut(Work, WorkState) -> T,
+) -> Result<Page<T>, Rejection> {
+    let prefix = of_replica(collection, replica);
+    let after = page.after(&prefix)?;
+    let found = WORK_ITEMS.scan(rows, prefix, after.as_deref());
+    page.collect(found.map(|(key, work_state)| (key.to_vec(), convert(read(&key), work_state))))
+}
+
+fn of_replica(collection: CollectionId, replica: QueryReplicaId) -> Vec<u8> {
+    WORK_ITEMS.prefix((WorkKind::QuerySegment, (collection, replica.0)))
+}
+
+fn read(key: &[u8]) -> Work {
+    let (work, _) = Work::read(&key[1..]).expect("a stored row decodes");
+    work
+}

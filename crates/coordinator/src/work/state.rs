@@ -1,0 +1,348 @@
+//! The assignment state of one work item, and its transitions.
+//!
+//! An exclusive item is assigned to one worker at a time, and the next worker waits until the holder has
+//! released it. Any other item stays with its holder until the next worker reports that it has loaded it. The
+//! callers store the rows, and check that workers are live.
+
+use quorate_types::LogTime;
+
+use crate::object_id::WorkerId;
+
+/// The delay before a work item is assigned again after its first failure. It doubles with each further
+/// failure.
+const BACKOFF_MS: u64 = 250;
+/// The maximum delay after a failure.
+const BACKOFF_MS_MAX: u64 = 60_000;
+
+/// The assignment state of a work item.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WorkState {
+    /// The worker that it is assigned to.
+    pub holder: Option<WorkerId>,
+    /// The worker that it is moving to.
+    pub next: Option<WorkerId>,
+    /// The previous holder, which has yet to release it.
+    pub former: Option<WorkerId>,
+    /// Whether the item is no longer needed. It is deleted once its last worker has released it.
+    pub retired: bool,
+    /// Rises when the item's content has changed and must be reloaded.
+    pub generation: u32,
+    /// The load that it puts on a worker, in the unit of its kind.
+    pub weight: u64,
+    /// Items with a higher priority are placed first.
+    pub priority: u32,
+    /// The log time at which it became unassigned, or at which its backoff ends.
+    pub free_at: LogTime,
+    /// The number of consecutive failures.
+    pub failures: u32,
+    /// The worker's message for the last failure.
+    pub failure: String,
+    /// After a manual move, the balancer leaves the item in place until this log time.
+    pub stays_until: LogTime,
+}
+
+/// Why a move is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MoveError {
+    /// The item has another holder by now, is already moving, or is retired.
+    Changed,
+}
+
+impl WorkState {
+    /// Whether the item needs a worker.
+    #[must_use]
+    pub fn is_free(&self) -> bool {
+        self.holder.is_none() && !self.retired
+    }
+
+    /// Whether the item is moving from one worker to another.
+    #[must_use]
+    pub fn is_moving(&self) -> bool {
+        self.next.is_some() || self.former.is_some()
+    }
+
+    /// Whether the item is retired and all workers have released it.
+    pub(crate) fn can_be_deleted(&self) -> bool {
+        self.retired && self.workers().next().is_none()
+    }
+
+    fn workers(&self) -> impl Iterator<Item = WorkerId> {
+        [self.holder, self.next, self.former].into_iter().flatten()
+    }
+
+    /// The workers that have an assignment for the item, and whether each must release it. A worker that
+    /// waits for an exclusive item has none.
+    pub(crate) fn assigned(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
+        let holder = self
+            .holder
+            .map(|worker| (worker, self.retired || (exclusive && self.next.is_some())));
+        let next = self
+            .next
+            .filter(|_| !exclusive)
+            .map(|worker| (worker, self.retired));
+        let former = self.former.map(|worker| (worker, true));
+        [holder, next, former].into_iter().flatten()
+    }
+
+    /// Assigns the item to `to`, if `from` still holds it. The balancer leaves it there until `stays_until`.
+    pub(crate) fn assign(
+        &mut self,
+        from: Option<WorkerId>,
+        to: WorkerId,
+        stays_until: LogTime,
+    ) -> Result<(), MoveError> {
+        if self.retired || self.is_moving() || self.holder != from || from == Some(to) {
+            return Err(MoveError::Changed);
+        }
+        match from {
+            // `free_at` has no meaning now, and a zero saves space in millions of rows.
+            None => (self.holder, self.free_at) = (Some(to), LogTime(0)),
+            Some(_) => self.next = Some(to),
+        }
+        self.stays_until = stays_until;
+        Ok(())
+    }
+
+    /// Records that a worker holds the item. If the item was moving to that worker, it becomes the holder.
+    pub(crate) fn held(&mut self, exclusive: bool, worker: WorkerId) {
+        if !exclusive && self.next == Some(worker) {
+            self.former = self.holder.replace(worker);
+            self.next = None;
+        }
+        (self.failures, self.failure) = (0, String::new());
+    }
+
+    /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
+    /// worker takes over, or else the item becomes unassigned.
+    pub(crate) fn left(&mut self, worker: WorkerId, now: LogTime) {
+        if self.next.or(self.holder) == Some(worker) {
+            self.stays_until = LogTime(0);
+        }
+        for slot in [&mut self.next, &mut self.former] {
+            if *slot == Some(worker) {
+                *slot = None;
+            }
+        }
+        if self.holder == Some(worker) {
+            self.holder = None;
+            if !self.retired {
+                self.promote(now);
+            }
+        }
+    }
+
+    /// Records a failure. If the item becomes unassigned, it waits for a backoff before it is assigned again.
+    pub(crate) fn failed(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
+        self.failures = self.failures.saturating_add(1);
+        failure.clone_into(&mut self.failure);
+        let doublings = (self.failures - 1).min(16);
+        let backoff_ms = (BACKOFF_MS << doublings).min(BACKOFF_MS_MAX);
+        self.left(worker, LogTime(now.0.saturating_add(backoff_ms)));
+    }
+
+    /// Marks the item as no longer needed.
+    pub(crate) fn retire(&mut self, exclusive: bool) {
+        self.retired = true;
+        if exclusive {
+            self.next = None;
+        }
+    }
+
+    /// Cancels the retirement.
+    pub(crate) fn revive(&mut self, now: LogTime) {
+        self.retired = false;
+        if self.holder.is_none() {
+            self.promote(now);
+        }
+    }
+
+    fn promote(&mut self, now: LogTime) {
+        self.holder = self.next.take().or(self.former.take());
+        if self.holder.is_none() {
+            self.free_at = now;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: WorkerId = WorkerId(1);
+    const B: WorkerId = WorkerId(2);
+    const C: WorkerId = WorkerId(3);
+
+    type Step = fn(&mut WorkState);
+
+    /// Formats the assignments as text. An `x` marks a worker that must release the item.
+    fn format_assignments(work_state: &WorkState, exclusive: bool) -> String {
+        let mut parts: Vec<_> = work_state
+            .assigned(exclusive)
+            .map(|(worker, release)| format!("{worker}{}", if release { "x" } else { "" }))
+            .collect();
+        parts.sort_unstable();
+        if work_state.is_free() {
+            parts.push(format!("free at {}", work_state.free_at.0));
+        }
+        if work_state.can_be_deleted() {
+            parts.push("over".into());
+        }
+        parts.join(" ")
+    }
+
+    fn give(from: Option<WorkerId>, to: WorkerId) -> impl Fn(&mut WorkState) {
+        move |work_state| work_state.assign(from, to, LogTime(7)).expect("as planned")
+    }
+
+    #[test]
+    fn exclusive_item_is_never_assigned_to_two_workers() {
+        let cases: Vec<(&str, Vec<Step>, &str)> = vec![
+            ("new", vec![], "free at 0"),
+            ("given", vec![|h| give(None, A)(h)], "1"),
+            (
+                "on the move",
+                vec![|h| give(None, A)(h), |h| give(Some(A), B)(h)],
+                "1x",
+            ),
+            (
+                "let go",
+                vec![|h| give(None, A)(h), |h| give(Some(A), B)(h), |h| {
+                    h.left(A, LogTime(9))
+                }],
+                "2",
+            ),
+            (
+                "the next one is gone first",
+                vec![|h| give(None, A)(h), |h| give(Some(A), B)(h), |h| {
+                    h.left(B, LogTime(9))
+                }],
+                "1",
+            ),
+            (
+                "both are gone",
+                vec![
+                    |h| give(None, A)(h),
+                    |h| give(Some(A), B)(h),
+                    |h| h.left(B, LogTime(8)),
+                    |h| h.left(A, LogTime(9)),
+                ],
+                "free at 9",
+            ),
+            ("retired", vec![|h| give(None, A)(h), |h| h.retire(true)], "1x"),
+            (
+                "retired and let go",
+                vec![|h| give(None, A)(h), |h| h.retire(true), |h| {
+                    h.left(A, LogTime(9))
+                }],
+                "over",
+            ),
+            (
+                "wanted again before it was let go",
+                vec![|h| give(None, A)(h), |h| h.retire(true), |h| h.revive(LogTime(9))],
+                "1",
+            ),
+            (
+                "failed twice",
+                vec![
+                    |h| give(None, A)(h),
+                    |h| h.failed(A, "no room", LogTime(1)),
+                    |h| give(None, B)(h),
+                    |h| h.failed(B, "no room", LogTime(1)),
+                ],
+                "free at 501",
+            ),
+        ];
+        for (name, steps, want) in cases {
+            let mut work_state = WorkState::default();
+            steps.iter().for_each(|step| step(&mut work_state));
+            assert_eq!(format_assignments(&work_state, true), want, "{name}");
+        }
+    }
+
+    #[test]
+    fn shared_item_stays_until_the_next_worker_holds_it() {
+        let moving: [Step; 2] = [|h| give(None, A)(h), |h| give(Some(A), B)(h)];
+        let cases: Vec<(&str, Vec<Step>, &str)> = vec![
+            ("the next one loads", vec![], "1 2"),
+            ("it has it", vec![|h| h.held(false, B)], "1x 2"),
+            (
+                "the one before let go",
+                vec![|h| h.held(false, B), |h| h.left(A, LogTime(9))],
+                "2",
+            ),
+            ("the next one is gone", vec![|h| h.left(B, LogTime(9))], "1"),
+            ("the one before is gone", vec![|h| h.left(A, LogTime(9))], "2"),
+            (
+                "the next one is gone after it had it: the one before keeps it",
+                vec![|h| h.held(false, B), |h| h.left(B, LogTime(9))],
+                "1",
+            ),
+            (
+                "the one before says again that it has it",
+                vec![|h| h.held(false, A)],
+                "1 2",
+            ),
+            ("retired", vec![|h| h.retire(false)], "1x 2x"),
+            (
+                "retired, one let go, wanted again",
+                vec![|h| h.retire(false), |h| h.left(A, LogTime(8)), |h| {
+                    h.revive(LogTime(9))
+                }],
+                "2",
+            ),
+        ];
+        for (name, steps, want) in cases {
+            let mut work_state = WorkState::default();
+            moving.iter().chain(&steps).for_each(|step| step(&mut work_state));
+            assert_eq!(format_assignments(&work_state, false), want, "{name}");
+        }
+    }
+
+    #[test]
+    fn outdated_move_is_rejected() {
+        let mut work_state = WorkState::default();
+        assert!(
+            work_state.assign(Some(A), B, LogTime(0)).is_err(),
+            "it is unassigned"
+        );
+        give(None, A)(&mut work_state);
+        assert!(
+            work_state.assign(None, B, LogTime(0)).is_err(),
+            "it is already assigned"
+        );
+        assert!(work_state.assign(Some(A), A, LogTime(0)).is_err(), "to itself");
+        give(Some(A), B)(&mut work_state);
+        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "on the move");
+        work_state.retire(false);
+        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "not wanted");
+    }
+
+    #[test]
+    fn manual_move_is_pinned_until_its_worker_leaves() {
+        let cases: [(&str, Step, u64); 4] = [
+            ("the one before lets go", |h| h.left(A, LogTime(1)), 7),
+            ("the next one has it", |h| h.held(false, B), 7),
+            ("the next one is gone", |h| h.left(B, LogTime(1)), 0),
+            ("the next one fails", |h| h.failed(B, "", LogTime(1)), 0),
+        ];
+        for (name, step, want) in cases {
+            let mut work_state = WorkState::default();
+            give(None, A)(&mut work_state);
+            give(Some(A), B)(&mut work_state);
+            step(&mut work_state);
+            assert_eq!(work_state.stays_until, LogTime(want), "{name}");
+        }
+    }
+
+    #[test]
+    fn backoff_is_bounded() {
+        let mut work_state = WorkState::default();
+        for _ in 0..100 {
+            work_state.failed(A, "", LogTime(0));
+        }
+        assert_eq!((work_state.failures, work_state.free_at), (100, LogTime(0)));
+        give(None, A)(&mut work_state);
+        work_state.failed(A, "", LogTime(u64::MAX));
+        assert_eq!(work_state.free_at, LogTime(u64::MAX));
+    }
+}

@@ -1,0 +1,361 @@
+//! Tests of assignments, using the data channels that every collection has.
+
+use quorate_state::feature;
+use quorate_types::Epoch;
+
+use super::command::{WorkCommand, WorkMove, WorkReport, WorkStatus};
+use super::item::{Work, WorkKind};
+use super::job::{Job, JobKind};
+use crate::command::{CoordinatorCommand as Command, OpenSession};
+use crate::fixture::{Log, Outcome, create, create_with, drop_named, worker};
+use crate::object_id::{CollectionId, LeaseId, WorkerId};
+use crate::reply::CoordinatorReply as Reply;
+use crate::session::WorkerKind;
+
+/// Ids are allocated in order of creation, and the default database has 1.
+const A: WorkerId = WorkerId(2);
+const B: WorkerId = WorkerId(3);
+const BOOKS: CollectionId = CollectionId(4);
+
+fn open(kind: WorkerKind, name: &str) -> Command {
+    let mut worker = worker(name);
+    worker.kind = kind;
+    Command::OpenSession(OpenSession {
+        worker,
+        ttl_ms: 10_000,
+    })
+}
+
+fn data_node(name: &str) -> Command {
+    open(WorkerKind::DataNode, name)
+}
+
+/// Two data nodes, with sessions 2 and 3 in epochs 1 and 2, and a collection with two shards.
+fn begin() -> Log {
+    let mut log = Log::at_level(feature::WORK);
+    let books = create_with("books", |create| create.shards = 2);
+    for command in [data_node("a"), data_node("b"), books] {
+        log.apply(&command).expect("accepted");
+    }
+    log
+}
+
+fn channel(shard: u32) -> Work {
+    Work::DataChannel {
+        collection: BOOKS,
+        shard,
+    }
+}
+
+fn assign_channel(shard: u32, from: Option<WorkerId>, to: WorkerId) -> Command {
+    let work = channel(shard);
+    Command::Work(WorkCommand::Assign {
+        moves: vec![WorkMove { work, from, to }],
+    })
+}
+
+fn send_report(session: u64, epoch: u64, shard: u32, status: WorkStatus) -> Command {
+    let work = channel(shard);
+    Command::Work(WorkCommand::Report {
+        session: LeaseId(session),
+        epoch: Epoch(epoch),
+        reports: vec![WorkReport { work, status }],
+    })
+}
+
+fn held(generation: u32) -> WorkStatus {
+    WorkStatus::Held { generation }
+}
+
+fn expire(session: u64) -> Command {
+    Command::ExpireLeases {
+        ids: vec![LeaseId(session)],
+    }
+}
+
+fn reclaim(worker: WorkerId) -> Command {
+    Command::Work(WorkCommand::Reclaim { worker })
+}
+
+fn format_outcome(outcome: &Outcome) -> String {
+    match outcome {
+        Ok(Reply::Work(reply)) => format!("{reply:?}"),
+        Ok(reply) => format!("{reply:?}"),
+        Err(rejection) => rejection.to_string(),
+    }
+}
+
+/// Formats the holder and the next worker of the first shard's channel.
+fn channel_state(log: &Log) -> String {
+    let image = log.image();
+    let Some(work_state) = image.work_state(channel(0)) else {
+        return "gone".into();
+    };
+    let id = |id: Option<WorkerId>| id.map_or("-".into(), |id| id.to_string());
+    format!("{} then {}", id(work_state.holder), id(work_state.next))
+}
+
+#[test]
+fn channels_are_assigned_moved_and_reclaimed() {
+    type Step = (&'static str, Command, &'static str, &'static str);
+    let steps: Vec<Step> = vec![
+        (
+            "placed",
+            assign_channel(0, None, A),
+            "Assigned { done: 1, rejected: 0 }",
+            "2 then -",
+        ),
+        (
+            "placed twice",
+            assign_channel(0, None, B),
+            "Assigned { done: 0, rejected: 1 }",
+            "2 then -",
+        ),
+        (
+            "held",
+            send_report(2, 1, 0, held(0)),
+            "Reported { stale: [] }",
+            "2 then -",
+        ),
+        (
+            "reported by another worker",
+            send_report(3, 2, 0, held(0)),
+            "Reported { stale: [0] }",
+            "2 then -",
+        ),
+        (
+            "reported under another epoch",
+            send_report(2, 9, 0, held(0)),
+            "session 2 with epoch 9 has ended: it expired, was closed, or was replaced; open a new one",
+            "2 then -",
+        ),
+        (
+            "moved",
+            assign_channel(0, Some(A), B),
+            "Assigned { done: 1, rejected: 0 }",
+            "2 then 3",
+        ),
+        (
+            "moved again",
+            assign_channel(0, Some(A), B),
+            "Assigned { done: 0, rejected: 1 }",
+            "2 then 3",
+        ),
+        (
+            "the next one is too early",
+            send_report(3, 2, 0, held(0)),
+            "Reported { stale: [0] }",
+            "2 then 3",
+        ),
+        (
+            "released",
+            send_report(2, 1, 0, WorkStatus::Released),
+            "Reported { stale: [] }",
+            "3 then -",
+        ),
+        (
+            "released twice",
+            send_report(2, 1, 0, WorkStatus::Released),
+            "Reported { stale: [0] }",
+            "3 then -",
+        ),
+        (
+            "reclaimed from a live worker",
+            reclaim(B),
+            "Reclaimed { done: 0, more: false }",
+            "3 then -",
+        ),
+        (
+            "the holder dies",
+            expire(3),
+            "LeasesExpired { count: 1 }",
+            "3 then -",
+        ),
+        (
+            "it gets nothing more",
+            assign_channel(1, None, B),
+            "Assigned { done: 0, rejected: 1 }",
+            "3 then -",
+        ),
+        (
+            "taken back",
+            reclaim(B),
+            "Reclaimed { done: 1, more: false }",
+            "- then -",
+        ),
+        (
+            "taken back twice",
+            reclaim(B),
+            "Reclaimed { done: 0, more: false }",
+            "- then -",
+        ),
+        (
+            "placed again",
+            assign_channel(0, None, A),
+            "Assigned { done: 1, rejected: 0 }",
+            "2 then -",
+        ),
+        (
+            "dropped",
+            drop_named("books"),
+            "CollectionDropped { existed: true }",
+            "2 then -",
+        ),
+        (
+            "released after the drop",
+            send_report(2, 1, 0, WorkStatus::Released),
+            "Reported { stale: [] }",
+            "gone",
+        ),
+    ];
+    let mut log = begin();
+    for (name, command, reply, expected_state) in steps {
+        assert_eq!(format_outcome(&log.apply(&command)), reply, "{name}");
+        assert_eq!(channel_state(&log), expected_state, "{name}");
+    }
+    let image = log.image();
+    assert_eq!(image.workers().map(|worker| worker.id).collect::<Vec<_>>(), [A]);
+    assert_eq!(image.unassigned_work(WorkKind::DataChannel).count(), 0);
+}
+
+#[test]
+fn next_worker_may_leave_before_the_channel_is_released() {
+    let mut log = begin();
+    for command in [
+        assign_channel(0, None, A),
+        assign_channel(0, Some(A), B),
+        expire(3),
+    ] {
+        log.apply(&command).expect("accepted");
+    }
+    assert_eq!(channel_state(&log), "2 then 3");
+    assert!(
+        log.image().worker(B).is_none(),
+        "it had no assignments, so its row is deleted"
+    );
+    let released = log.apply(&send_report(2, 1, 0, WorkStatus::Released));
+    assert_eq!(format_outcome(&released), "Reported { stale: [] }");
+    assert_eq!(channel_state(&log), "- then -");
+    log.apply(&assign_channel(0, None, A)).expect("accepted");
+    assert_eq!(channel_state(&log), "2 then -");
+}
+
+#[test]
+fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
+    let mut log = begin();
+    for command in [
+        assign_channel(0, None, A),
+        send_report(2, 1, 0, held(0)),
+        data_node("a"),
+    ] {
+        log.apply(&command).expect("accepted");
+    }
+    let image = log.image();
+    let restarted = image.worker(A).expect("is there");
+    let session = image
+        .session(restarted.session.expect("a live one"))
+        .expect("is there");
+    assert_eq!((session.work_as, session.epoch), (Some(A), Epoch(3)));
+    let assignment = image.assignments(A).next().expect("still its own");
+    assert!(assignment.is_held(Epoch(1)) && !assignment.is_held(session.epoch));
+    let late = log.apply(&send_report(2, 1, 0, held(0)));
+    assert!(late.is_err(), "the old session is fenced");
+}
+
+#[test]
+fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
+    let drain = |worker, draining| Command::Work(WorkCommand::Drain { worker, draining });
+    let mut log = begin();
+    let query_node = log.apply(&open(WorkerKind::QueryNode, "q")).expect("opened");
+    let Reply::SessionOpened { session, .. } = query_node else {
+        panic!("opens a session");
+    };
+    let rejected = "Assigned { done: 0, rejected: 1 }";
+    let given = "Assigned { done: 1, rejected: 0 }";
+    let cases = [
+        (
+            "of another kind",
+            assign_channel(0, None, WorkerId(session.0)),
+            rejected,
+        ),
+        (
+            "an unknown worker",
+            assign_channel(0, None, WorkerId(99)),
+            rejected,
+        ),
+        ("drain", drain(A, true), "Drained"),
+        ("while it is draining", assign_channel(0, None, A), rejected),
+        ("resume", drain(A, false), "Drained"),
+        ("afterwards", assign_channel(0, None, A), given),
+        (
+            "drain an unknown worker",
+            drain(WorkerId(99), true),
+            "there is no worker 99 that accepts assignments; its session may have ended",
+        ),
+    ];
+    for (name, command, want) in cases {
+        assert_eq!(format_outcome(&log.apply(&command)), want, "{name}");
+    }
+}
+
+#[test]
+fn objects_from_before_the_feature_level_are_adopted_in_steps() {
+    let mut log = Log::new();
+    for command in [data_node("a"), open(WorkerKind::Proxy, "p")] {
+        log.apply(&command).expect("accepted");
+    }
+    for number in 0..300 {
+        log.apply(&create(&format!("c{number}"))).expect("created");
+    }
+    assert_eq!(log.image().unassigned_work(WorkKind::DataChannel).count(), 0);
+    log.raise(feature::WORK);
+    let jobs: Vec<Job> = log.image().jobs().collect();
+    let kinds: Vec<_> = jobs.iter().map(|job| job.kind).collect();
+    assert_eq!(kinds, [JobKind::AdoptCollections, JobKind::AdoptSessions]);
+    let mut steps = Vec::new();
+    for job in jobs {
+        loop {
+            let reply = format_outcome(&log.apply(&Command::Work(WorkCommand::Step(job))));
+            let is_done = reply == "Stepped { done: true }";
+            steps.push(reply);
+            if is_done {
+                break;
+            }
+        }
+    }
+    assert_eq!(steps.len(), 3, "{steps:?}");
+    let image = log.image();
+    assert_eq!(image.unassigned_work(WorkKind::DataChannel).count(), 300);
+    assert_eq!(image.workers().map(|worker| worker.id.0).collect::<Vec<_>>(), [2]);
+    assert_eq!(image.jobs().count(), 0);
+}
+
+#[test]
+fn many_assignments_are_reclaimed_in_batches() {
+    let mut log = begin();
+    let shards = 16;
+    for number in 0..40 {
+        let create = create_with(&format!("c{number}"), |create| create.shards = shards);
+        log.apply(&create).expect("created");
+    }
+    let free: Vec<_> = log.image().unassigned_work(WorkKind::DataChannel).collect();
+    let moves = free.iter().map(|(_, work)| WorkMove {
+        work: *work,
+        from: None,
+        to: A,
+    });
+    let moves = moves.collect();
+    log.apply(&Command::Work(WorkCommand::Assign { moves }))
+        .expect("given");
+    log.apply(&expire(2)).expect("gone");
+    let replies = [(); 3].map(|()| format_outcome(&log.apply(&reclaim(A))));
+    assert_eq!(
+        replies,
+        [
+            "Reclaimed { done: 512, more: true }",
+            "Reclaimed { done: 130, more: false }",
+            "Reclaimed { done: 0, more: false }",
+        ]
+    );
+    assert!(log.image().worker(A).is_none());
+}

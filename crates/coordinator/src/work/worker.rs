@@ -1,0 +1,224 @@
+//! The workers that accept assignments, and their loads.
+//!
+//! A worker that restarts while its session is live keeps its id, and so its assignments. A worker whose
+//! session has ended stays in the table until all its assignments are reclaimed.
+
+use quorate_format::v1;
+use quorate_state::{Page, PageRequest, Rows, Table, TableTag, stored_row, stored_struct};
+
+use super::item::{Work, WorkKind};
+use super::row::{ASSIGNMENTS, Assignment};
+use crate::object_id::{CollectionId, LeaseId, WorkerId};
+use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session;
+use crate::session::{Session, WorkerKind};
+use crate::txn::Txn;
+
+const WORKERS: Table<WorkerId, WorkerState> = Table::new(TableTag::Worker);
+
+/// A worker that accepts assignments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkerState {
+    /// The worker id.
+    pub id: WorkerId,
+    /// The live session. `None` means that the worker is gone, and its assignments must be reclaimed.
+    pub session: Option<LeaseId>,
+    /// The kind of worker.
+    pub kind: WorkerKind,
+    /// Whether its assignments are being moved away. It gets no new ones.
+    pub draining: bool,
+    /// Its load, for each kind of which it has assignments.
+    pub loads: Vec<WorkLoad>,
+}
+
+/// A worker's load of one kind of work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WorkLoad {
+    /// The kind of work.
+    pub kind: WorkKind,
+    /// The number of assignments.
+    pub count: u64,
+    /// The sum of their weights.
+    pub weight: u64,
+}
+
+impl WorkerState {
+    /// The worker's load of one kind.
+    #[must_use]
+    pub fn load(&self, kind: WorkKind) -> WorkLoad {
+        let none = WorkLoad {
+            kind,
+            count: 0,
+            weight: 0,
+        };
+        self.loads
+            .iter()
+            .find(|load| load.kind == kind)
+            .copied()
+            .unwrap_or(none)
+    }
+
+    /// Whether the worker can get new assignments of this kind.
+    #[must_use]
+    pub fn takes(&self, kind: WorkKind) -> bool {
+        self.session.is_some() && !self.draining && self.kind == kind.worker()
+    }
+
+    fn can_be_deleted(&self) -> bool {
+        self.session.is_none() && self.loads.is_empty()
+    }
+
+    fn change(&mut self, kind: WorkKind, change: impl Fn(u64, u64) -> (u64, u64)) {
+        let at = match self.loads.binary_search_by_key(&kind, |load| load.kind) {
+            Ok(at) => at,
+            Err(at) => {
+                self.loads.insert(at, self.load(kind));
+                at
+            }
+        };
+        let load = &mut self.loads[at];
+        (load.count, load.weight) = change(load.count, load.weight);
+        if load.count == 0 {
+            self.loads.remove(at);
+        }
+    }
+}
+
+stored_row! {
+    WorkerState <=> v1::WorkerRow { kind, draining, loads; session_id: session }
+    key WorkerId = id => [id];
+}
+
+stored_struct! {
+    WorkLoad <=> v1::WorkLoad { kind, count, weight }
+}
+
+fn put(txn: &mut Txn<'_>, worker: &WorkerState) {
+    if worker.can_be_deleted() {
+        WORKERS.delete(txn, worker.id);
+    } else {
+        WORKERS.put(txn, worker.id, worker);
+    }
+}
+
+/// Records a worker's new session. A worker that has restarted keeps its load, and stops draining.
+pub(crate) fn join(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
+    let loads = get(txn, id).map_or_else(Vec::new, |worker| worker.loads);
+    let worker = WorkerState {
+        id,
+        session: Some(session.id),
+        kind: session.worker.kind,
+        draining: false,
+        loads,
+    };
+    put(txn, &worker);
+}
+
+/// Records that a worker's session has ended without a successor.
+pub(crate) fn leave(txn: &mut Txn<'_>, id: WorkerId) {
+    if let Some(mut worker) = get(txn, id) {
+        worker.session = None;
+        put(txn, &worker);
+    }
+}
+
+/// Starts or stops draining a worker. Returns whether it has a live session.
+pub(crate) fn drain(txn: &mut Txn<'_>, id: WorkerId, draining: bool) -> bool {
+    let Some(mut worker) = get(txn, id).filter(|worker| worker.session.is_some()) else {
+        return false;
+    };
+    worker.draining = draining;
+    put(txn, &worker);
+    true
+}
+
+/// Adds an assignment to a worker's load.
+pub(crate) fn add_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
+    let mut worker = get(txn, id).expect("work is given to a worker in the table");
+    worker.change(kind, |count, sum| (count + 1, sum.saturating_add(weight)));
+    put(txn, &worker);
+}
+
+/// Removes an assignment from a worker's load.
+pub(crate) fn subtract_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
+    let mut worker = get(txn, id).expect("a worker stays in the table while it has work");
+    worker.change(kind, |count, sum| (count - 1, sum.saturating_sub(weight)));
+    put(txn, &worker);
+}
+
+pub(crate) fn get(rows: &impl Rows, id: WorkerId) -> Option<WorkerState> {
+    WORKERS.get(rows, id)
+}
+
+/// A worker's live session.
+pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
+    session::get(rows, get(rows, id)?.session?)
+}
+
+/// Decodes a row of the workers table.
+pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<WorkerState> {
+    WORKERS.decode(key, value)
+}
+
+/// All workers in id order, including departed ones that still have assignments.
+pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = WorkerState> + use<'_, R> {
+    WORKERS
+        .scan(rows, WORKERS.start(), None)
+        .map(|(_, worker)| worker)
+}
+
+/// A worker's assignment of one work item, if it has one.
+pub(crate) fn assignment(rows: &impl Rows, id: WorkerId, work: Work) -> Option<Assignment> {
+    ASSIGNMENTS.get(rows, (id, work))
+}
+
+/// A worker's assignments, ordered by work item.
+pub(crate) fn assignments<R: Rows>(rows: &R, id: WorkerId) -> impl Iterator<Item = Assignment> + use<'_, R> {
+    let table = ASSIGNMENTS;
+    table
+        .scan(rows, table.prefix(id), None)
+        .map(|(_, assignment)| assignment)
+}
+
+/// A worker's assignments after `after`.
+pub(crate) fn assignments_after<R: Rows>(
+    rows: &R,
+    id: WorkerId,
+    after: Option<Work>,
+) -> impl Iterator<Item = Assignment> + use<'_, R> {
+    let table = ASSIGNMENTS;
+    let after = after.map(|work| table.key((id, work)));
+    table
+        .scan(rows, table.prefix(id), after.as_deref())
+        .map(|(_, assignment)| assignment)
+}
+
+/// A worker's assignments of one kind, optionally in one collection, ordered by work item.
+pub(crate) fn assignments_of_kind<R: Rows>(
+    rows: &R,
+    id: WorkerId,
+    kind: WorkKind,
+    collection: Option<CollectionId>,
+) -> impl Iterator<Item = Assignment> + use<'_, R> {
+    let table = ASSIGNMENTS;
+    let prefix = match collection {
+        Some(collection) => table.prefix((id, (kind, collection))),
+        None => table.prefix((id, kind)),
+    };
+    table.scan(rows, prefix, None).map(|(_, assignment)| assignment)
+}
+
+/// Lists workers in id order.
+pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<WorkerState>, Rejection> {
+    page.read(WORKERS, rows, WORKERS.start(), |worker| worker)
+}
+
+/// Lists a worker's assignments, ordered by work item.
+pub(crate) fn list_assignments(
+    rows: &impl Rows,
+    id: WorkerId,
+    page: &PageRequest,
+) -> Result<Page<Assignment>, Rejection> {
+    let table = ASSIGNMENTS;
+    page.read(table, rows, table.prefix(id), |assignment| assignment)
+}

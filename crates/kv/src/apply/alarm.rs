@@ -1,0 +1,52 @@
+//! Raises and clears alarms, and rejects the writes that they block.
+
+use quorate_state::{InvalidParameter, ParameterRule, Rows, Txn};
+use quorate_types::limits::KV_ALARMS_MAX;
+
+use crate::alarm::{self, ALARMS, Alarms, KvAlarm, KvAlarmKind};
+use crate::command::{KvCommand, KvReply};
+use crate::rejection::KvRejection;
+
+/// Rejects a command that an active alarm blocks. Leases still expire, so that dead clients lose their locks.
+pub(crate) fn check_not_blocked(rows: &impl Rows, command: &KvCommand) -> Result<(), KvRejection> {
+    if !matches!(
+        command,
+        KvCommand::Txn(_)
+            | KvCommand::Compact { .. }
+            | KvCommand::GrantLease { .. }
+            | KvCommand::RevokeLease { .. }
+    ) {
+        return Ok(());
+    }
+    match alarm::active_alarms(rows).last().map(|alarm| alarm.kind) {
+        Some(kind) if kind == KvAlarmKind::Corrupt || command.grows_store() => {
+            Err(KvRejection::Alarm { kind })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Raises or clears an alarm.
+pub(crate) fn set(txn: &mut Txn<'_>, alarm: KvAlarm, raise: bool) -> Result<KvReply, KvRejection> {
+    let mut alarms = alarm::active_alarms(txn);
+    let found = alarms.binary_search(&alarm);
+    match (found, raise) {
+        (Err(_), true) if alarms.len() >= KV_ALARMS_MAX => {
+            let max = KV_ALARMS_MAX as u64;
+            return Err(InvalidParameter::new("alarms", ParameterRule::TooMany { max }).into());
+        }
+        (Err(index), true) => {
+            alarms.insert(index, alarm);
+            ALARMS.put(txn, (), &Alarms { alarms });
+        }
+        (Ok(_), false) if alarms.len() == 1 => ALARMS.delete(txn, ()),
+        (Ok(index), false) => {
+            alarms.remove(index);
+            ALARMS.put(txn, (), &Alarms { alarms });
+        }
+        (Ok(_), true) | (Err(_), false) => {}
+    }
+    Ok(KvReply::AlarmSet {
+        was_active: found.is_ok(),
+    })
+}

@@ -1,0 +1,44 @@
+//! Limits the rows in the result of a transaction, because every replica builds that result and caches it for
+//! retries.
+//!
+//! The constants decide what is cached, so changing one needs a new feature level.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_state::{Row, feature};
+
+const RESULT_BYTES_MAX: usize = 64 * 1024;
+/// Added for each row, so that the number of rows that a replica scans is bounded too.
+const ROW_OVERSETTINGS_BYTES: usize = 64;
+
+pub(crate) enum Budget {
+    Unlimited,
+    BytesLeft(usize),
+    Exceeded,
+}
+
+impl Budget {
+    pub(crate) fn at(feature_level: u32) -> Self {
+        if feature_level >= feature::BOUNDED_RESULTS {
+            Self::BytesLeft(RESULT_BYTES_MAX)
+        } else {
+            Self::Unlimited
+        }
+    }
+
+    /// Charges `rows` to the budget, and returns whether they fit. Stops at the first row that does not.
+    pub(crate) fn admits<'a>(&mut self, rows: impl IntoIterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> bool {
+        if let Self::BytesLeft(left) = *self {
+            let left = rows.into_iter().try_fold(left, |left, (key, row)| {
+                left.checked_sub(ROW_OVERSETTINGS_BYTES + key.len() + row.value.len())
+            });
+            *self = left.map_or(Self::Exceeded, Self::BytesLeft);
+        }
+        !self.is_exceeded()
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        matches!(self, Self::Exceeded)
+    }
+}

@@ -1,0 +1,102 @@
+//! Adds, changes and removes pending members.
+
+use quorate_state::{InvalidParameter, ParameterRule, Txn};
+use quorate_types::NodeId;
+use quorate_types::limits::PENDING_MEMBERS_MAX;
+
+use crate::command::KvReply;
+use crate::pending_member::{self, NewMember, PENDING, PendingMember};
+use crate::rejection::KvRejection;
+
+/// The founding members have node ids up to this one, which do not come from the id counter.
+pub(crate) const FOUNDER_ID_MAX: u64 = 5;
+
+/// Reserves a node id. If the same name and address are pending already, nothing changes.
+pub(crate) fn add(txn: &mut Txn<'_>, new: &NewMember) -> Result<KvReply, KvRejection> {
+    let pending = pending_member::pending_members(txn);
+    let is_same = |old: &&PendingMember| old.new.name == new.name && old.new.peer_address == new.peer_address;
+    if let Some(same) = pending.iter().find(is_same) {
+        return Ok(changed(same.node, true));
+    }
+    if pending.len() >= PENDING_MEMBERS_MAX {
+        let max = PENDING_MEMBERS_MAX as u64;
+        return Err(InvalidParameter::new("unstarted members", ParameterRule::TooMany { max }).into());
+    }
+    txn.counters.last_id = txn.counters.last_id.max(FOUNDER_ID_MAX);
+    let node = NodeId(txn.next_id());
+    let new = new.clone();
+    PENDING.put(txn, node.0, &PendingMember { node, new });
+    Ok(changed(node, false))
+}
+
+/// Changes the peer address that a pending member must have.
+pub(crate) fn relocate(txn: &mut Txn<'_>, node: NodeId, peer_address: &str) -> KvReply {
+    let Some(mut pending) = PENDING.get(txn, node.0) else {
+        return changed(node, false);
+    };
+    peer_address.clone_into(&mut pending.new.peer_address);
+    PENDING.put(txn, node.0, &pending);
+    changed(node, true)
+}
+
+pub(crate) fn remove(txn: &mut Txn<'_>, node: NodeId) -> KvReply {
+    let existed = PENDING.has(txn, node.0);
+    if existed {
+        PENDING.delete(txn, node.0);
+    }
+    changed(node, existed)
+}
+
+fn changed(node: NodeId, existed: bool) -> KvReply {
+    KvReply::PendingMemberChanged { node, existed }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_state::Metadata;
+    use quorate_types::limits::GROUP_SIZES;
+
+    use super::*;
+    use crate::command::KvCommand;
+    use crate::store::KvStore;
+
+    #[test]
+    fn each_pending_member_gets_an_id_that_is_never_used_again() {
+        assert!(GROUP_SIZES.iter().all(|size| *size as u64 <= FOUNDER_ID_MAX));
+        let (mut store, mut metadata) = (KvStore::default(), Metadata::default());
+        let mut apply =
+            |command: &KvCommand| store.apply(&mut metadata, None, command).map(|(reply, _)| reply);
+        let add = |address: &str| {
+            KvCommand::AddPendingMember(NewMember {
+                peer_address: address.to_owned(),
+                ..NewMember::default()
+            })
+        };
+        let remove = |node| KvCommand::RemovePendingMember { node: NodeId(node) };
+        let relocate = |node| KvCommand::MovePendingMember {
+            node: NodeId(node),
+            peer_address: "c:1".to_owned(),
+        };
+        let steps = [
+            (add("a:1"), 6, false),
+            (add("a:1"), 6, true),
+            (remove(6), 6, true),
+            (remove(6), 6, false),
+            (relocate(6), 6, false),
+            (add("a:1"), 7, false),
+            (relocate(7), 7, true),
+            (add("c:1"), 7, true),
+        ];
+        for (command, node, existed) in steps {
+            assert_eq!(apply(&command), Ok(changed(NodeId(node), existed)), "{command:?}");
+        }
+        for port in 1..PENDING_MEMBERS_MAX {
+            assert!(apply(&add(&format!("d:{port}"))).is_ok());
+        }
+        assert!(apply(&add("e:1")).is_err());
+        assert_eq!(
+            pending_member::pending_members(&metadata.rows).len(),
+            PENDING_MEMBERS_MAX
+        );
+    }
+}

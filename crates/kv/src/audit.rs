@@ -1,0 +1,29 @@
+//! Checks the rows that the etcd store keeps in the metadata: alarms and pending members.
+
+use quorate_state::{Inconsistency, Metadata};
+
+use crate::alarm::ALARMS;
+use crate::pending_member::PENDING;
+
+/// Checks that the alarms and pending members decode, and that the members' ids were allocated.
+pub fn audit_rows(metadata: &Metadata) -> Result<(), Inconsistency> {
+    let unreadable = |key: &[u8], value: &[u8]| Inconsistency::Row {
+        key: key.to_vec(),
+        len: value.len(),
+    };
+    for (key, value) in metadata.rows.scan(ALARMS.start(), None) {
+        let row = ALARMS.decode(&key, value).filter(|row| row.alarms.is_sorted());
+        row.ok_or_else(|| unreadable(&key, value))?;
+    }
+    for (key, value) in metadata.rows.scan(PENDING.start(), None) {
+        let member = PENDING
+            .decode(&key, value)
+            .ok_or_else(|| unreadable(&key, value))?;
+        if member.node.0 > metadata.counters.last_id {
+            return Err(Inconsistency::Counter {
+                number: member.node.0,
+            });
+        }
+    }
+    Ok(())
+}

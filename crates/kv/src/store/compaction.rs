@@ -1,0 +1,95 @@
+//! Compacts the etcd store. A compaction takes effect at once, and its memory is freed later, in steps.
+//!
+//! Until then, the compacted change sets stay below the floor of the history, and their versions stay in the
+//! index, where newer versions hide them. Responses, snapshots, the digest and the quota do not depend on how
+//! much has been freed, because the counts that they use are differences of running totals.
+
+use std::collections::BTreeSet;
+
+use imbl::OrdMap;
+use quorate_state::{Change, ChangeSet, History, Row};
+use quorate_types::Revision;
+
+use super::versions::version_memory_bytes;
+
+/// The number of changes between two checkpoints of the totals. A compaction adds up fewer changes than this.
+const CHECKPOINT_CHANGES: usize = 1_024;
+
+/// Sums over all change sets up to some revision.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Totals {
+    pub(crate) changes: usize,
+    pub(crate) history_bytes: usize,
+    /// Quota bytes of the versions that compacting these sets releases.
+    pub(crate) obsolete_bytes: u64,
+}
+
+impl Totals {
+    fn add(&mut self, set: &ChangeSet) {
+        self.changes += set.changes.len();
+        self.history_bytes += set.bytes();
+        let has_deletions = set.changes.iter().any(|change| change.after.is_none());
+        let mut created_later = BTreeSet::new();
+        for change in set.changes.iter().rev() {
+            if let Some(before) = superseded(change, set.revision) {
+                self.obsolete_bytes += version_memory_bytes(change.key.len(), Some(before));
+            }
+            // A deletion leaves a version, unless the transaction puts the key again.
+            if change.after.is_none() && !created_later.contains(&change.key) {
+                self.obsolete_bytes += version_memory_bytes(change.key.len(), None);
+            } else if has_deletions && change.before.is_none() {
+                created_later.insert(&change.key);
+            }
+        }
+    }
+}
+
+/// The version that a change replaced. A row that the same transaction wrote is not a version.
+pub(crate) fn superseded(change: &Change, revision: Revision) -> Option<&Row> {
+    let before = change.before.as_deref();
+    before.filter(|before| before.mod_revision < revision)
+}
+
+/// The running totals, and the progress of freeing.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Compaction {
+    written: Totals,
+    compacted: Totals,
+    /// The totals at some revisions above the compacted one.
+    checkpoints: OrdMap<u64, Totals>,
+    changes_since_checkpoint: usize,
+    /// The number of changes in the oldest compacted set whose versions have been freed.
+    pub(crate) freed_changes: usize,
+}
+
+impl Compaction {
+    /// Adds the newest change set to the totals.
+    pub(crate) fn record(&mut self, set: &ChangeSet) {
+        self.written.add(set);
+        self.changes_since_checkpoint += set.changes.len();
+        if self.changes_since_checkpoint >= CHECKPOINT_CHANGES {
+            self.checkpoints.insert(set.revision.0, self.written);
+            self.changes_since_checkpoint = 0;
+        }
+    }
+
+    /// Returns the sums over the sets from the floor of `history` up to and including `revision`.
+    pub(crate) fn advance(&mut self, history: &History, revision: Revision) -> Totals {
+        let before = self.compacted;
+        let mut next = history.floor();
+        while let Some(&(checkpoint, totals)) = self.checkpoints.get_min()
+            && checkpoint <= revision.0
+        {
+            (next, self.compacted) = (Revision(checkpoint).next(), totals);
+            self.checkpoints.remove(&checkpoint);
+        }
+        for set in history.between(next, revision.next()) {
+            self.compacted.add(set);
+        }
+        Totals {
+            changes: self.compacted.changes - before.changes,
+            history_bytes: self.compacted.history_bytes - before.history_bytes,
+            obsolete_bytes: self.compacted.obsolete_bytes - before.obsolete_bytes,
+        }
+    }
+}

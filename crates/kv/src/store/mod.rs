@@ -1,0 +1,376 @@
+//! The etcd store: keys with their versions since the last compaction, leases, users and roles.
+//!
+//! A read at any revision that is not compacted returns what it would have returned at the time. A read in a
+//! transaction sees that transaction's earlier writes. As in etcd, an empty store is at revision 1, and each
+//! transaction that changes a key creates one revision. Every attached lease exists, and a lease's keys are
+//! deleted with it.
+//!
+//! `apply` validates and executes commands. The leader keeps the lease timers.
+//!
+//! Old versions are kept in a separate index and not in the rows, so that a write does not get slower when
+//! its key has a million versions.
+
+pub(crate) mod compaction;
+pub(crate) mod lease;
+pub(crate) mod tail;
+#[cfg(test)]
+mod tests;
+pub(crate) mod versions;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_state::{
+    Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, RowWrite, SharedRows,
+};
+use quorate_types::Revision;
+
+use crate::auth::{AuthWrite, KvAuth};
+use crate::rejection::KvRejection;
+use compaction::{Compaction, superseded};
+use lease::{KvLease, KvLeases, Leases};
+use tail::Tail;
+use versions::{Versions, key_memory_bytes};
+
+/// The revision of an empty store.
+const FIRST: Revision = Revision(1);
+
+/// The state behind the etcd API. Cloning is O(1).
+#[derive(Debug, Clone)]
+pub struct KvStore {
+    rows: Keyspace<SharedRows>,
+    /// Every version since the last compaction, and the version of each key that was current then.
+    pub(crate) versions: Versions,
+    /// The memory size of the current keys, not counting their versions.
+    key_bytes: u64,
+    /// The changes of the open transaction.
+    changes: Vec<Change>,
+    leases: Leases,
+    /// Copied only when it changes, so that users and roles add no cost to writing a key.
+    auth: Arc<KvAuth>,
+    /// The most recently compacted change sets.
+    tail: Tail,
+    compaction: Compaction,
+}
+
+impl Default for KvStore {
+    fn default() -> Self {
+        Self {
+            rows: Keyspace::new(KeyspaceTag::Kv, FIRST, FIRST),
+            versions: Versions::default(),
+            key_bytes: 0,
+            changes: Vec::new(),
+            leases: Leases::new(),
+            auth: Arc::new(KvAuth::new()),
+            tail: Tail::default(),
+            compaction: Compaction::default(),
+        }
+    }
+}
+
+impl KvStore {
+    /// Restores from a snapshot, and rebuilds the versions from the rows and the history. Returns `None` if a
+    /// user or a role cannot be decoded.
+    pub fn from_parts(
+        revision: Revision,
+        rows: SharedRows,
+        history: History,
+        (leases_revision, leases): (Revision, SharedRows),
+        (auth_revision, auth): (Revision, SharedRows),
+    ) -> Option<Self> {
+        let (mut versions, mut compaction) = (Versions::default(), Compaction::default());
+        for (key, row) in &rows {
+            versions.insert(key.clone(), row.mod_revision, Some(Arc::clone(row)));
+        }
+        // Order matters: a transaction may delete a key and put it again, and the last write wins.
+        for set in history.all() {
+            compaction.record(&set);
+            for change in &set.changes {
+                if let Some(before) = &change.before {
+                    versions.insert(change.key.clone(), before.mod_revision, Some(Arc::clone(before)));
+                }
+                versions.insert(change.key.clone(), set.revision, change.after.clone());
+            }
+        }
+        Some(Self {
+            key_bytes: rows.keys().map(|key| key_memory_bytes(key.len())).sum(),
+            leases: Leases::from_parts(leases_revision, leases, &rows),
+            auth: Arc::new(KvAuth::from_parts(auth_revision, auth)?),
+            rows: Keyspace::from_parts(KeyspaceTag::Kv, revision, rows, history),
+            versions,
+            changes: Vec::new(),
+            tail: Tail::default(),
+            compaction,
+        })
+    }
+
+    /// The current rows and their history.
+    pub fn rows(&self) -> &Keyspace<SharedRows> {
+        &self.rows
+    }
+
+    /// The revision that the open transaction sees. After its first write, that is the next revision.
+    pub fn revision(&self) -> Revision {
+        if self.changes.is_empty() {
+            self.rows.revision()
+        } else {
+            self.rows.revision().next()
+        }
+    }
+
+    /// The approximate memory size of the keys and their versions, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.versions.bytes() + self.key_bytes
+    }
+
+    /// The oldest revision that can be read; 0 before the first compaction.
+    pub fn compacted(&self) -> Revision {
+        Revision(self.rows.history().floor().0 - 1)
+    }
+
+    /// The first revision whose changes are still available.
+    pub fn history_floor(&self) -> Revision {
+        let floor = self.rows.history().floor();
+        self.tail.first().map_or(floor, |first| first.min(floor))
+    }
+
+    /// The changes from revision `from` on, including recently compacted ones that are still in the tail.
+    pub fn history(
+        &self,
+        from: Revision,
+    ) -> Result<impl Iterator<Item = Arc<ChangeSet>> + Send + use<>, Compacted> {
+        let floor = self.history_floor();
+        if from < floor {
+            return Err(Compacted { floor });
+        }
+        let history = self.rows.history();
+        let kept = history.since(from.max(history.floor()))?;
+        Ok(self.tail.since(from).chain(kept))
+    }
+
+    /// Checks that `revision` is neither compacted nor in the future; 0 means the current revision.
+    pub(crate) fn check_revision(&self, revision: u64) -> Result<(), KvRejection> {
+        if revision > self.revision().0 {
+            return Err(KvRejection::FutureRevision { revision });
+        }
+        if revision != 0 && revision < self.compacted().0 {
+            let floor = self.compacted().0;
+            return Err(KvRejection::Compacted { floor });
+        }
+        Ok(())
+    }
+
+    /// The current row of a key.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
+        self.rows.get(key)
+    }
+
+    /// The current rows of a range, in key order.
+    pub(crate) fn current_rows<'a>(
+        &'a self,
+        key: &'a [u8],
+        range_end: &'a [u8],
+    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
+        bounds(key, range_end)
+            .into_iter()
+            .flat_map(|bounds| self.rows.between(bounds))
+    }
+
+    /// The rows of a range at `revision`, in key order.
+    pub(crate) fn rows_at<'a>(
+        &'a self,
+        key: &'a [u8],
+        range_end: &'a [u8],
+        revision: Revision,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
+        let bounds = bounds(key, range_end);
+        bounds
+            .into_iter()
+            .flat_map(move |bounds| self.versions.rows_at(bounds, revision))
+    }
+
+    /// Puts a row, and returns the previous one.
+    pub(crate) fn put(&mut self, key: Bytes, written: RowWrite) -> Option<Arc<Row>> {
+        self.write(key, Some(written))
+    }
+
+    /// Deletes a row, and returns it.
+    pub(crate) fn delete(&mut self, key: Bytes) -> Option<Arc<Row>> {
+        self.write(key, None)
+    }
+
+    fn write(&mut self, key: Bytes, written: Option<RowWrite>) -> Option<Arc<Row>> {
+        let revision = self.rows.revision().next();
+        let change = self.rows.write(key, written)?;
+        self.versions
+            .insert(change.key.clone(), revision, change.after.clone());
+        match (&change.before, &change.after) {
+            (None, Some(_)) => self.key_bytes += key_memory_bytes(change.key.len()),
+            (Some(_), None) => self.key_bytes -= key_memory_bytes(change.key.len()),
+            _ => {}
+        }
+        let before = change.before.clone();
+        self.leases.update_index(&change);
+        // Most transactions make one change, and the vector lives until a compaction. `push` alone would
+        // allocate space for four.
+        if self.changes.is_empty() {
+            self.changes.reserve_exact(1);
+        }
+        self.changes.push(change);
+        before
+    }
+
+    pub(crate) fn has_no_pending_changes(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    /// Commits the open transaction. Returns `None` if it changed nothing.
+    pub(crate) fn close(&mut self) -> Option<Arc<ChangeSet>> {
+        let changes = std::mem::take(&mut self.changes);
+        let set = self.rows.close(changes)?;
+        self.compaction.record(&set);
+        Some(set)
+    }
+
+    /// The rows of the lease table.
+    pub fn leases(&self) -> &Keyspace<SharedRows> {
+        self.leases.rows()
+    }
+
+    /// The leases.
+    pub fn lease_table(&self) -> &KvLeases {
+        self.leases.table()
+    }
+
+    /// The keys attached to a lease, in ascending order.
+    pub fn lease_keys(&self, lease: i64) -> impl Iterator<Item = &Bytes> + use<'_> {
+        self.leases.keys(lease)
+    }
+
+    /// Grants a lease. The id must be unused. The revision of the keys does not change.
+    pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64) -> KvLease {
+        self.leases.grant(lease, ttl_s)
+    }
+
+    /// Ends a lease and deletes its keys.
+    pub(crate) fn end_lease(&mut self, lease: i64) {
+        let keys: Vec<Bytes> = self.leases.keys(lease).cloned().collect();
+        for key in keys {
+            self.delete(key);
+        }
+        self.leases.end(lease);
+    }
+
+    /// All keys that have a lease.
+    pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &Bytes> + use<'_> {
+        self.leases.leased_keys()
+    }
+
+    /// The rows that store users and roles.
+    pub fn auth_rows(&self) -> &Keyspace<SharedRows> {
+        self.auth.rows()
+    }
+
+    /// The users and roles.
+    pub fn auth(&self) -> &KvAuth {
+        &self.auth
+    }
+
+    /// Changes users and roles. The revision of the keys does not change.
+    pub(crate) fn write_auth(&mut self, writes: impl IntoIterator<Item = AuthWrite>) {
+        Arc::make_mut(&mut self.auth).write(writes.into_iter());
+    }
+
+    /// Checks the decoded users and roles against their rows.
+    pub fn auth_is_consistent(&self) -> bool {
+        self.auth.is_consistent()
+    }
+
+    /// Checks the leases and their index against the keys.
+    pub fn leases_are_consistent(&self) -> bool {
+        self.leases.is_consistent(self.rows.rows())
+    }
+
+    /// The number of versions in memory.
+    #[cfg(test)]
+    fn versions(&self) -> usize {
+        self.versions.by_key().len()
+    }
+}
+
+/// The bounds of a range, as [`crate::KvRange::range_end`] defines them. `None` means that the range is
+/// empty.
+pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<(Bound<&'a [u8]>, Bound<&'a [u8]>)> {
+    match range_end {
+        [] => Some((Bound::Included(key), Bound::Included(key))),
+        [0] => Some((Bound::Included(key), Bound::Unbounded)),
+        end if key < end => Some((Bound::Included(key), Bound::Excluded(end))),
+        _ => None,
+    }
+}
+
+impl KvStore {
+    /// Makes `revision` the oldest that can be read, and releases the quota of what was overwritten or
+    /// deleted up to it.
+    pub(crate) fn compact(&mut self, revision: u64) -> Result<(), KvRejection> {
+        if revision <= self.compacted().0 {
+            let floor = self.compacted().0;
+            return Err(KvRejection::Compacted { floor });
+        }
+        if revision > self.rows.revision().0 {
+            return Err(KvRejection::FutureRevision { revision });
+        }
+        let (history, floor) = (self.rows.history(), Revision(revision).next());
+        let dropped = self.compaction.advance(history, Revision(revision));
+        self.tail.extend(history.between(history.floor(), floor));
+        self.rows
+            .raise_floor(floor, dropped.changes, dropped.history_bytes);
+        self.versions.release(dropped.obsolete_bytes);
+        Ok(())
+    }
+
+    /// The changes of the compacted revision itself, if they are known.
+    pub fn compacted_set(&self) -> Option<Arc<ChangeSet>> {
+        self.tail.since(self.compacted()).next()
+    }
+
+    /// Sets the changes of the compacted revision, in a store that was just restored.
+    pub fn restore_compacted_set(&mut self, changes: Vec<Change>) {
+        let revision = self.compacted();
+        self.tail
+            .extend([Arc::new(ChangeSet { revision, changes })].iter());
+    }
+
+    /// Whether compacted history is still in memory.
+    pub fn has_compacted(&self) -> bool {
+        self.rows.history().oldest_compacted().is_some()
+    }
+
+    /// Removes the versions of up to `changes_max` compacted changes, and returns the change sets that are
+    /// completely freed. The oldest go first, because removing a deletion would otherwise uncover an older
+    /// version.
+    pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
+        let (mut left, mut finished) = (changes_max, Vec::new());
+        while left > 0
+            && let Some(set) = self.rows.history().oldest_compacted().cloned()
+        {
+            for change in set.changes[self.compaction.freed_changes..].iter().take(left) {
+                if let Some(before) = superseded(change, set.revision) {
+                    self.versions.remove(&change.key, before.mod_revision);
+                }
+                if change.after.is_none() {
+                    self.versions.remove_deletion(&change.key, set.revision);
+                }
+                self.compaction.freed_changes += 1;
+                left -= 1;
+            }
+            if self.compaction.freed_changes == set.changes.len() {
+                self.compaction.freed_changes = 0;
+                self.rows.remove_compacted(set.revision);
+                finished.push(set);
+            }
+        }
+        finished
+    }
+}

@@ -1,0 +1,114 @@
+//! The most recently compacted change sets, for watchers that were about to read them.
+//!
+//! The tail has no gaps from its first revision up to the compacted one, and is bounded in sets and bytes. It
+//! is not part of the digest, and no command sees it. A snapshot keeps only its last set, because a watch may
+//! start at that revision.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use quorate_state::{ChangeSet, HistoryIter};
+use quorate_types::Revision;
+
+/// The maximum number of change sets: enough for a few batches of entries.
+const SETS_MAX: usize = 4_096;
+/// The maximum size of the keys and values. A single set that is larger is not kept.
+const BYTES_MAX: usize = 8 << 20;
+
+/// The most recently compacted change sets, by revision.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tail {
+    sets: OrdMap<u64, Arc<ChangeSet>>,
+    bytes: usize,
+}
+
+impl Tail {
+    /// Adds the sets that a compaction dropped, which must be in revision order.
+    pub(crate) fn extend<'a>(&mut self, dropped: impl DoubleEndedIterator<Item = &'a Arc<ChangeSet>>) {
+        // There may be millions, and only the newest can stay. If one exceeds a limit, the loop below evicts
+        // it and all older sets.
+        let mut added_bytes = 0;
+        for set in dropped.rev().take(SETS_MAX) {
+            added_bytes += set.bytes();
+            self.sets.insert(set.revision.0, Arc::clone(set));
+            if added_bytes > BYTES_MAX {
+                break;
+            }
+        }
+        self.bytes += added_bytes;
+        while self.sets.len() > SETS_MAX || self.bytes > BYTES_MAX {
+            let Some(Revision(oldest)) = self.first() else {
+                break;
+            };
+            self.bytes -= self.sets.remove(&oldest).map_or(0, |set| set.bytes());
+        }
+    }
+
+    /// The oldest revision in the tail.
+    pub(crate) fn first(&self) -> Option<Revision> {
+        self.sets.get_min().map(|(revision, _)| Revision(*revision))
+    }
+
+    /// The sets from revision `from` on.
+    pub(crate) fn since(&self, from: Revision) -> HistoryIter {
+        HistoryIter::new(self.sets.clone(), from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_state::Change;
+
+    use super::*;
+
+    fn sets(revisions: impl Iterator<Item = u64>, key_bytes: usize) -> Vec<Arc<ChangeSet>> {
+        let change = Change {
+            key: Bytes::from(vec![0; key_bytes]),
+            before: None,
+            after: None,
+        };
+        let set = |revision| ChangeSet {
+            revision: Revision(revision),
+            changes: vec![change.clone()],
+        };
+        revisions.map(|revision| Arc::new(set(revision))).collect()
+    }
+
+    fn revisions_in(tail: &Tail) -> Vec<u64> {
+        tail.since(Revision(0)).map(|set| set.revision.0).collect()
+    }
+
+    #[test]
+    fn newest_sets_are_kept_across_compactions() {
+        let mut tail = Tail::default();
+        assert_eq!((tail.first(), revisions_in(&tail)), (None, vec![]));
+        tail.extend(sets(2..5, 1).iter());
+        tail.extend([].iter());
+        tail.extend(sets(5..7, 1).iter());
+        assert_eq!(
+            (tail.first(), revisions_in(&tail)),
+            (Some(Revision(2)), vec![2, 3, 4, 5, 6])
+        );
+        assert_eq!(tail.since(Revision(6)).count(), 1);
+        let last = 6 + SETS_MAX as u64;
+        tail.extend(sets(7..=last, 1).iter());
+        assert_eq!(
+            (tail.first(), revisions_in(&tail).len()),
+            (Some(Revision(7)), SETS_MAX)
+        );
+        tail.extend(sets(last + 1..=last + 1, 1).iter());
+        assert_eq!((tail.first(), tail.bytes), (Some(Revision(8)), SETS_MAX));
+        tail.extend(sets(last + 2..last + 9_999, 1).iter());
+        assert_eq!(revisions_in(&tail).len(), SETS_MAX);
+    }
+
+    #[test]
+    fn few_large_sets_are_bounded_too() {
+        let mut tail = Tail::default();
+        tail.extend(sets(2..12, BYTES_MAX / 4).iter());
+        assert_eq!(revisions_in(&tail), [8, 9, 10, 11]);
+        tail.extend(sets(12..13, BYTES_MAX + 1).iter());
+        assert_eq!((revisions_in(&tail), tail.bytes), (vec![], 0));
+    }
+}

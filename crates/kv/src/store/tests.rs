@@ -1,0 +1,345 @@
+//! Tests of reads at old revisions, compaction and restoring.
+
+use super::*;
+use crate::read::cost::KvCost;
+use crate::txn::{KvOrder, KvRange};
+
+fn put(store: &mut KvStore, key: &'static str, value: &'static str) {
+    let written = RowWrite {
+        value: Bytes::from(value),
+        lease: 0,
+    };
+    store.put(Bytes::from(key), written);
+    store.close();
+}
+
+fn delete(store: &mut KvStore, key: &'static str) {
+    store.delete(Bytes::from(key));
+    store.close();
+}
+
+fn read_at(store: &KvStore, revision: u64) -> String {
+    let range = KvRange {
+        key: Bytes::from_static(b"\0"),
+        range_end: Bytes::from_static(b"\0"),
+        revision,
+        ..KvRange::default()
+    };
+    match store.range(&range) {
+        Ok(ranged) => {
+            let rows = ranged.rows.iter();
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            let formatted =
+                rows.map(|row| format!("{}={}@{}", text(&row.key), text(&row.row.value), row.row.version));
+            formatted.collect::<Vec<_>>().join(" ")
+        }
+        Err(rejection) => rejection.to_string(),
+    }
+}
+
+/// Revisions 2 to 7: a=1, b=1, a=2, a deleted, b=2, a=3.
+fn sample_store() -> KvStore {
+    let mut store = KvStore::default();
+    put(&mut store, "a", "1");
+    put(&mut store, "b", "1");
+    put(&mut store, "a", "2");
+    delete(&mut store, "a");
+    put(&mut store, "b", "2");
+    put(&mut store, "a", "3");
+    store
+}
+
+#[test]
+fn every_revision_can_be_read() {
+    let store = sample_store();
+    assert_eq!(store.revision(), Revision(7));
+    let want = [
+        (1, ""),
+        (2, "a=1@1"),
+        (3, "a=1@1 b=1@1"),
+        (4, "a=2@2 b=1@1"),
+        (5, "b=1@1"),
+        (6, "b=2@2"),
+        (7, "a=3@1 b=2@2"),
+        (0, "a=3@1 b=2@2"),
+    ];
+    for (revision, want) in want {
+        assert_eq!(read_at(&store, revision), want, "at {revision}");
+    }
+    assert!(matches!(
+        store.check_revision(8),
+        Err(KvRejection::FutureRevision { revision: 8 })
+    ));
+}
+
+#[test]
+fn compaction_keeps_its_revision_and_newer_ones() {
+    for compacted in 1..=7 {
+        let (uncompacted, mut store) = (sample_store(), sample_store());
+        assert!(store.compact(compacted).is_ok());
+        for revision in compacted..=7 {
+            assert_eq!(
+                read_at(&store, revision),
+                read_at(&uncompacted, revision),
+                "{compacted}: {revision}"
+            );
+        }
+        for revision in 1..compacted {
+            assert_eq!(
+                store.check_revision(revision),
+                Err(KvRejection::Compacted { floor: compacted }),
+                "{compacted}: {revision}"
+            );
+        }
+        assert_eq!(
+            store.compact(compacted),
+            Err(KvRejection::Compacted { floor: compacted })
+        );
+        assert_eq!(store.compact(8), Err(KvRejection::FutureRevision { revision: 8 }));
+        // The history starts right after the compacted revision.
+        assert_eq!(store.rows().history().floor(), Revision(compacted + 1));
+    }
+    let mut store = sample_store();
+    assert!(store.compact(7).is_ok());
+    store.free_compacted(usize::MAX);
+    assert_eq!(store.versions(), 2);
+    delete(&mut store, "a");
+    delete(&mut store, "b");
+    assert!(store.compact(9).is_ok());
+    store.free_compacted(usize::MAX);
+    assert_eq!(
+        (store.versions(), store.bytes(), read_at(&store, 9)),
+        (0, 0, String::new())
+    );
+}
+
+#[test]
+fn a_key_may_change_twice_in_one_revision() {
+    let written = |value: &'static str| RowWrite {
+        value: Bytes::from(value),
+        lease: 0,
+    };
+    let mut store = sample_store();
+    // Revision 8: deleted and put again; 9: put and deleted.
+    store.delete(Bytes::from("a"));
+    store.put(Bytes::from("a"), written("4"));
+    store.close();
+    store.put(Bytes::from("b"), written("5"));
+    store.delete(Bytes::from("b"));
+    store.close();
+    // 10: put twice.
+    store.put(Bytes::from("c"), written("6"));
+    store.put(Bytes::from("c"), written("7"));
+    store.close();
+    let want = [
+        (7, "a=3@1 b=2@2"),
+        (8, "a=4@1 b=2@2"),
+        (9, "a=4@1"),
+        (10, "a=4@1 c=7@2"),
+    ];
+    for (revision, want) in want {
+        assert_eq!(read_at(&store, revision), want, "at {revision}");
+    }
+    let restored = restored(&store);
+    assert_eq!(restored.versions, store.versions);
+    for revision in [8, 9, 10] {
+        let mut store = store.clone();
+        assert!(store.compact(revision).is_ok());
+        assert_eq!(
+            read_at(&store, revision),
+            read_at(&restored, revision),
+            "compacted at {revision}"
+        );
+        assert_eq!(read_at(&store, 10), "a=4@1 c=7@2");
+    }
+    assert!(store.compact(10).is_ok());
+    store.free_compacted(usize::MAX);
+    assert_eq!(store.versions(), 2);
+}
+
+/// A copy of the store, as a snapshot would restore it.
+fn restored(store: &KvStore) -> KvStore {
+    let history = store.rows.history();
+    let sets = history.all().map(Arc::unwrap_or_clone);
+    let history = History::restored(history.floor(), sets.collect::<Vec<_>>());
+    let rows = store.rows.between((Bound::Unbounded, Bound::Unbounded));
+    let rows = rows.map(|(key, row)| (key.clone(), Arc::clone(row))).collect();
+    let leases = (store.leases().revision(), store.leases().rows().clone());
+    let auth = (store.auth_rows().revision(), store.auth_rows().rows().clone());
+    let restored = KvStore::from_parts(store.revision(), rows, history, leases, auth);
+    restored.expect("rows that can be read")
+}
+
+#[test]
+fn a_restored_keyspace_reads_the_same() {
+    for compacted in 0..=7 {
+        let mut store = sample_store();
+        if compacted > 0 {
+            assert!(store.compact(compacted).is_ok());
+        }
+        let restored = restored(&store);
+        store.free_compacted(usize::MAX);
+        assert_eq!(restored.versions, store.versions, "compacted at {compacted}");
+        assert_eq!(restored.rows.digest(), store.rows.digest());
+        assert_eq!(restored.compacted(), store.compacted());
+    }
+}
+
+#[test]
+fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
+    let mut store = KvStore::default();
+    for revision in 2..600_u64 {
+        // Some sets span checkpoints and freeing steps, and delete a key and put it again.
+        for number in 0..if revision % 97 == 0 { 1_500 } else { 7 } {
+            let key = Bytes::from(format!("{}", (revision * 31 + number * number) % 400));
+            let value = Bytes::from(vec![b'v'; (number % 5) as usize]);
+            store.write(key, (number % 3 != 1).then_some(RowWrite { value, lease: 0 }));
+        }
+        store.close();
+    }
+    for revision in [3, 96, 97, 98, 350, 351, 599] {
+        let (versions, want) = (store.versions(), read_at(&store, revision));
+        assert!(store.compact(revision).is_ok());
+        assert_eq!(store.versions(), versions, "the compaction itself frees nothing");
+        let counts = |store: &KvStore| {
+            (
+                store.bytes(),
+                store.rows.history().changes(),
+                store.rows.history().bytes(),
+            )
+        };
+        assert_eq!(counts(&store), counts(&restored(&store)), "at {revision}");
+        for _ in 0..3 {
+            let before = store.versions();
+            store.free_compacted(100);
+            assert!(before - store.versions() <= 200);
+            assert_eq!(read_at(&store, revision), want, "at {revision}");
+        }
+    }
+    assert!(store.has_compacted());
+    store.free_compacted(usize::MAX);
+    assert!(!store.has_compacted());
+    assert_eq!(store.versions, restored(&store).versions);
+}
+
+#[test]
+fn the_cost_of_a_range_is_known_before_it_is_read() {
+    let store = sample_store();
+    let all = || KvRange {
+        key: Bytes::from_static(b"\0"),
+        range_end: Bytes::from_static(b"\0"),
+        ..KvRange::default()
+    };
+    let cases = [
+        (all(), (2, 4)),
+        (KvRange { revision: 5, ..all() }, (1, 2)),
+        (KvRange { revision: 9, ..all() }, (0, 0)),
+        (
+            KvRange {
+                keys_only: true,
+                ..all()
+            },
+            (2, 2),
+        ),
+        (
+            KvRange {
+                count_only: true,
+                ..all()
+            },
+            (0, 0),
+        ),
+        (
+            KvRange {
+                min_mod_revision: 7,
+                ..all()
+            },
+            (1, 2),
+        ),
+        (
+            KvRange {
+                limit: 1,
+                order: KvOrder::Descend,
+                ..all()
+            },
+            (2, 2),
+        ),
+    ];
+    for (range, (rows, bytes)) in cases {
+        assert_eq!(store.range_cost(&range), KvCost { rows, bytes }, "{range:?}");
+    }
+    assert_eq!(
+        (store.visit_range(&all(), 3), store.visit_range(&all(), 1)),
+        (Some(1), None)
+    );
+    let past = KvRange { revision: 5, ..all() };
+    assert_eq!(
+        (store.visit_range(&past, 6), store.visit_range(&past, 5)),
+        (Some(0), None)
+    );
+}
+
+#[test]
+fn recently_compacted_changes_can_still_be_watched() {
+    let revisions = |store: &KvStore, from| {
+        let sets = store.history(Revision(from))?;
+        Ok(sets.map(|set| set.revision.0).collect::<Vec<_>>())
+    };
+    let below = |floor| {
+        Err(Compacted {
+            floor: Revision(floor),
+        })
+    };
+    let mut store = sample_store();
+    assert_eq!(revisions(&store, 1), Ok(vec![2, 3, 4, 5, 6, 7]));
+    assert!(store.compact(4).is_ok());
+    assert_eq!(revisions(&store, 2), Ok(vec![2, 3, 4, 5, 6, 7]));
+    assert_eq!(revisions(&store, 4), Ok(vec![4, 5, 6, 7]));
+    assert_eq!(revisions(&store, 6), Ok(vec![6, 7]));
+    assert_eq!(revisions(&store, 1), below(2));
+    assert!(store.compact(7).is_ok());
+    assert_eq!(revisions(&store, 3), Ok(vec![3, 4, 5, 6, 7]));
+    assert_eq!(revisions(&store, 8), Ok(vec![]));
+    assert_eq!(
+        (store.history_floor(), store.compacted()),
+        (Revision(2), Revision(7))
+    );
+    // The tail is not replicated state, so a restored store lacks it.
+    let restored = restored(&store);
+    assert_eq!(revisions(&restored, 7), below(8));
+    assert_eq!(revisions(&restored, 8), Ok(vec![]));
+}
+
+#[test]
+fn a_transaction_that_changes_nothing_makes_no_revision() {
+    let mut store = KvStore::default();
+    assert!(store.delete(Bytes::from_static(b"a")).is_none());
+    assert!(store.close().is_none());
+    assert_eq!((store.revision(), store.compacted()), (Revision(1), Revision(0)));
+}
+
+#[test]
+fn range_bounds_are_as_in_etcd() {
+    type Case = (&'static [u8], &'static [u8], &'static [&'static [u8]]);
+    let cases: &[Case] = &[
+        (b"b", b"", &[b"b"]),
+        (b"b", b"\0", &[b"b", b"ba", b"c"]),
+        (b"\0", b"\0", &[b"a", b"b", b"ba", b"c"]),
+        (b"b", b"c", &[b"b", b"ba"]),
+        (b"b", b"b", &[]),
+        (b"c", b"b", &[]),
+        (b"x", b"", &[]),
+    ];
+    let mut store = KvStore::default();
+    for key in ["a", "b", "ba", "c"] {
+        put(&mut store, key, "v");
+    }
+    for (key, end, want) in cases {
+        let present: Vec<_> = store.current_rows(key, end).map(|(key, _)| &key[..]).collect();
+        assert_eq!(present, *want, "{key:?} to {end:?}");
+        let past: Vec<_> = store
+            .rows_at(key, end, Revision(5))
+            .map(|(key, _)| &key[..])
+            .collect();
+        assert_eq!(past, *want, "{key:?} to {end:?}, in the past");
+    }
+}

@@ -1,0 +1,263 @@
+//! The commands of the etcd store: transactions, leases, users and roles.
+//!
+//! Transactions behave as in etcd. All compares, including nested ones, see the state before the transaction.
+//! Everything is validated before the first write. The operations of the chosen branch run in order, and each
+//! sees the writes before it. All writes share one revision.
+//!
+//! The API layer validates the shape of a request, such as the number of operations and duplicate keys.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_state::Row;
+use quorate_types::Revision;
+
+/// The maximum nesting depth of a transaction. A deeper one cannot be decoded from the log, so the API layer
+/// must reject it.
+pub const KV_NESTING_MAX: usize = 32;
+
+/// An etcd transaction: runs `success` if all compares are true, and `failure` otherwise.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvTxn {
+    /// The conditions. An empty list is true.
+    pub compares: Vec<KvCompare>,
+    /// The operations to run if all compares are true.
+    pub success: Vec<KvOp>,
+    /// The operations to run otherwise.
+    pub failure: Vec<KvOp>,
+}
+
+impl KvTxn {
+    /// Whether neither branch writes, so that [`crate::Image::kv_read_txn`] can serve it without the log.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.success.iter().chain(&self.failure).all(|op| match op {
+            KvOp::Range(_) => true,
+            KvOp::Txn(txn) => txn.is_read_only(),
+            KvOp::Put(_) | KvOp::Delete(_) => false,
+        })
+    }
+
+    /// Whether the result can contain rows, from a range or as previous values.
+    #[must_use]
+    pub fn returns_rows(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|op| match op {
+            KvOp::Range(_) => true,
+            KvOp::Put(put) => put.prev_kv,
+            KvOp::Delete(delete) => delete.prev_kv,
+            KvOp::Txn(txn) => txn.returns_rows(),
+        })
+    }
+
+    /// Whether the transaction compares or deletes a range of keys. Range reads do not count, because the
+    /// result budget bounds them.
+    pub(crate) fn scans(&self) -> bool {
+        self.compares.iter().any(|compare| !compare.range_end.is_empty())
+            || self.success.iter().chain(&self.failure).any(|op| match op {
+                KvOp::Delete(delete) => !delete.range_end.is_empty(),
+                KvOp::Txn(txn) => txn.scans(),
+                KvOp::Range(_) | KvOp::Put(_) => false,
+            })
+    }
+
+    /// Whether either branch puts a key.
+    pub(crate) fn puts(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|op| match op {
+            KvOp::Put(_) => true,
+            KvOp::Txn(txn) => txn.puts(),
+            KvOp::Range(_) | KvOp::Delete(_) => false,
+        })
+    }
+}
+
+/// One operation of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum KvOp {
+    Range(KvRange),
+    Put(KvPut),
+    Delete(KvDelete),
+    Txn(KvTxn),
+}
+
+/// A read of a range of keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvRange {
+    /// The first key.
+    pub key: Bytes,
+    /// The exclusive end of the range. Empty means `key` alone, and one zero byte means every key from `key`
+    /// on.
+    pub range_end: Bytes,
+    /// The maximum number of rows; 0 means no limit.
+    pub limit: u64,
+    /// The revision to read at; 0 means the current one.
+    pub revision: u64,
+    /// The sort order.
+    pub order: KvOrder,
+    /// The field to sort by.
+    pub target: KvTarget,
+    /// Omit the values.
+    pub keys_only: bool,
+    /// Return only the count.
+    pub count_only: bool,
+    /// Return only rows that were last modified at or after this revision.
+    pub min_mod_revision: u64,
+    /// Return only rows that were last modified at or before this revision; 0 means no bound.
+    pub max_mod_revision: u64,
+    /// Return only rows that were created at or after this revision.
+    pub min_create_revision: u64,
+    /// Return only rows that were created at or before this revision; 0 means no bound.
+    pub max_create_revision: u64,
+}
+
+/// The sort order of a range.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum KvOrder {
+    /// No order was requested. The rows are sorted in ascending order of the target.
+    #[default]
+    None = 0,
+    /// The smallest first.
+    Ascend = 1,
+    /// The largest first.
+    Descend = 2,
+}
+
+/// The field that a range is sorted by.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum KvTarget {
+    #[default]
+    Key = 0,
+    Version = 1,
+    Create = 2,
+    Mod = 3,
+    Value = 4,
+}
+
+/// A write of one key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvPut {
+    /// The key.
+    pub key: Bytes,
+    /// The value.
+    pub value: Bytes,
+    /// The lease to attach the key to; 0 means none.
+    pub lease: i64,
+    /// Return the previous row.
+    pub prev_kv: bool,
+    /// Keep the current value. The key must exist.
+    pub ignore_value: bool,
+    /// Keep the current lease. The key must exist.
+    pub ignore_lease: bool,
+}
+
+/// A deletion of a range of keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvDelete {
+    /// As in [`KvRange`].
+    pub key: Bytes,
+    /// As in [`KvRange`].
+    pub range_end: Bytes,
+    /// Return the deleted rows.
+    pub prev_kv: bool,
+}
+
+/// A condition that every row in a range must satisfy. An empty range compares as one row whose fields are
+/// all zero, except that a compare of its value is always false.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KvCompare {
+    /// As in [`KvRange`].
+    pub key: Bytes,
+    /// As in [`KvRange`].
+    pub range_end: Bytes,
+    /// The comparison operator. The row's field is on its left.
+    pub relation: KvRelation,
+    /// The field to compare, and the value to compare it with.
+    pub operand: KvOperand,
+}
+
+/// The operator of a compare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum KvRelation {
+    Equal = 0,
+    Greater = 1,
+    Less = 2,
+    NotEqual = 3,
+}
+
+/// The field that a compare reads, and the value that it is compared with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum KvOperand {
+    Version(i64),
+    Create(i64),
+    Mod(i64),
+    Value(Bytes),
+    Lease(i64),
+}
+
+/// The response to a transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvTxnReply {
+    /// The revision of the store after the transaction.
+    pub revision: Revision,
+    /// The result of the outermost transaction.
+    pub result: KvTxnResult,
+    /// Ranges and previous values are incomplete; [`crate::Image::complete`] fills them in.
+    pub rows_omitted: bool,
+}
+
+/// The result of a transaction, which may be a nested one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvTxnResult {
+    /// Whether all compares were true.
+    pub succeeded: bool,
+    /// One result for each operation of the chosen branch.
+    pub results: Vec<KvResult>,
+}
+
+/// The result of one operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KvResult {
+    /// The revision that the operation saw or created.
+    pub revision: Revision,
+    /// The data that the operation returns.
+    pub kind: KvResultKind,
+}
+
+/// The data that each kind of operation returns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub enum KvResultKind {
+    Range(KvRangeResult),
+    /// `before` is the previous row, if `prev_kv` was set.
+    Put {
+        before: Option<KeyRow>,
+    },
+    Delete {
+        deleted: u64,
+        /// The deleted rows, if `prev_kv` was set.
+        before: Vec<KeyRow>,
+    },
+    Txn(KvTxnResult),
+}
+
+/// The result of a range.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KvRangeResult {
+    /// The rows, in the requested order.
+    pub rows: Vec<KeyRow>,
+    /// Whether the limit left out some rows.
+    pub more: bool,
+    /// The number of keys in the range, regardless of the limit.
+    pub count: u64,
+}
+
+/// A row and its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub struct KeyRow {
+    pub key: Bytes,
+    pub row: Arc<Row>,
+}

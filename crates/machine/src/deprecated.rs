@@ -1,0 +1,43 @@
+//! The earlier names of the methods of [`Image`], which `quorate::Replica` hands out.
+
+use quorate_coordinator::{
+    CollectionId, Job, UnassignedWork, Work, WorkKind, WorkState, WorkerId, WorkerUpdate,
+};
+use quorate_state::Change;
+use quorate_types::{ClientId, LogTime};
+
+use crate::image::Image;
+use crate::reply::Outcome;
+
+macro_rules! renamed {
+    ($($old:ident => $new:ident($($argument:ident: $type:ty),*) -> $result:ty, $note:literal;)+) => {
+        impl Image {$(
+            #[doc(hidden)]
+            #[deprecated(since = "0.3.0", note = $note)]
+            pub fn $old(&self, $($argument: $type),*) -> $result {
+                self.$new($($argument),*)
+            }
+        )+}
+    };
+}
+
+renamed! {
+    chores => jobs()
+        -> impl Iterator<Item = Job>, "use `jobs`";
+    work_news => worker_updates(change: &Change)
+        -> Vec<(WorkerId, WorkerUpdate)>, "use `worker_updates`";
+    holding => work_state(work: Work)
+        -> Option<WorkState>, "use `work_state`";
+    has_segments_to_forget => has_segments_to_purge(now: LogTime)
+        -> bool, "use `has_segments_to_purge`";
+    remembered => cached_result(client: ClientId, sequence: u64)
+        -> Option<Outcome>, "use `cached_result`";
+    free_works => unassigned_work(kind: WorkKind)
+        -> impl Iterator<Item = (LogTime, Work)>, "use `unassigned_work`";
+    free_works_after => unassigned_work_after(kind: WorkKind, after: Option<UnassignedWork>)
+        -> impl Iterator<Item = UnassignedWork>, "use `unassigned_work_after`";
+    works => work_items(kind: WorkKind, collection: CollectionId)
+        -> impl Iterator<Item = (Work, WorkState)>, "use `work_items`";
+    works_of_scope => work_items_of_scope(kind: WorkKind, collection: CollectionId, scope: u64)
+        -> impl Iterator<Item = (Work, WorkState)>, "use `work_items_of_scope`";
+}

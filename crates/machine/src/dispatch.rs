@@ -1,0 +1,106 @@
+//! Passes each command to the part of the state that executes it.
+
+use std::sync::Arc;
+
+use quorate_kv::KvCaller;
+use quorate_state::ChangeSet;
+
+use crate::command::Command;
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
+
+/// Executes a command. Returns its reply and its changes to the metadata. A rejection changes nothing.
+pub(crate) fn execute(
+    state: &mut State,
+    caller: Option<&KvCaller>,
+    command: &Command,
+) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
+    let metadata = &mut state.coordinator.metadata;
+    Ok(match command {
+        Command::Kv(command) => {
+            let (reply, change_set) = state.kv.apply(metadata, caller, command)?;
+            (reply.into(), change_set)
+        }
+        Command::Coordinator(command) => {
+            let (reply, change_set) = state.coordinator.apply(command)?;
+            (reply.into(), change_set)
+        }
+        Command::RegisterClient { client } => (state.clients.register(*client, metadata.log_time)?, None),
+        Command::EvictClients { clients } => (state.clients.evict(clients)?, None),
+        &Command::RaiseFeatureLevel { level } => {
+            // Raising to the current level succeeds, because two leaders may propose the same level.
+            let has = metadata.counters.feature_level;
+            if level < has {
+                return Err(Rejection::FeatureLevel { needs: level, has });
+            }
+            (
+                Reply::FeatureLevelRaised { level },
+                state.coordinator.raise_feature_level(level),
+            )
+        }
+        Command::AsUser(caller, command) => execute(state, Some(caller), command)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_coordinator::{
+        CoordinatorCommand, DataCommand, DropIndex, IndexCommand, QueryCommand, RoleHeartbeat,
+    };
+    use quorate_types::Index;
+
+    use super::*;
+    use crate::error::check_known;
+    use crate::fixture::Log;
+    use crate::state::State;
+
+    #[test]
+    fn the_level_only_rises() {
+        let cases: &[(u32, u32, bool)] = &[
+            (1, 1, true),
+            (1, 2, true),
+            (2, 1, false),
+            (3, 9, true),
+            (1, 0, false),
+        ];
+        for &(has, level, want) in cases {
+            let mut state = State::default();
+            state.coordinator.metadata.counters.feature_level = has;
+            let raised = execute(&mut state, None, &Command::RaiseFeatureLevel { level });
+            assert_eq!(raised.is_ok(), want, "{has} to {level}");
+            assert_eq!(state.coordinator.feature_level(), if want { level } else { has });
+        }
+    }
+
+    #[test]
+    fn coordinator_commands_need_their_feature_level() {
+        for (level, command) in [
+            (5, CoordinatorCommand::ReserveTimestamps { until_ms: 5 }),
+            (5, CoordinatorCommand::Data(DataCommand::FlushAll)),
+            (
+                5,
+                CoordinatorCommand::Query(QueryCommand::PauseBalance { paused: true }),
+            ),
+            (
+                5,
+                CoordinatorCommand::Index(IndexCommand::Drop(DropIndex::default())),
+            ),
+            (10, CoordinatorCommand::RoleHeartbeat(RoleHeartbeat::default())),
+        ] {
+            let rejection = Log::new().apply(&command.into()).expect_err("below its level");
+            let want = format!("this request needs feature level {level}, but the cluster is at 1");
+            assert_eq!(rejection.to_string(), want);
+        }
+    }
+
+    #[test]
+    fn an_entry_of_an_unknown_level_stops_the_replica() {
+        assert!(check_known(Index(7), 1, 1).is_ok());
+        let error = check_known(Index(7), 2, 1).expect_err("unknown");
+        assert_eq!(
+            error.to_string(),
+            "entry 7 needs feature level 2, but this build supports up to 1; install the release that the other replicas run"
+        );
+    }
+}

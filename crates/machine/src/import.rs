@@ -1,0 +1,50 @@
+//! Builds the initial state of a new cluster without a log: from an etcd database, or by bumping the
+//! revisions of another state.
+
+use std::sync::Arc;
+
+use quorate_kv::KvImport;
+use quorate_state::feature;
+use quorate_types::Index;
+use quorate_types::Revision;
+use quorate_types::limits::KV_RESTORED_REVISION_MAX;
+
+use crate::command::Command;
+use crate::image::Image;
+use crate::machine::Machine;
+
+impl Image {
+    /// The state of a new cluster with an imported etcd store. Its feature level is fixed, so that later
+    /// releases build the same state from the same file.
+    #[must_use]
+    pub fn imported(import: KvImport) -> Self {
+        let level = feature::ETCD_OPERATIONS;
+        let raise = Command::RaiseFeatureLevel { level }.encode(0, None);
+        let mut machine = Machine::genesis();
+        machine.skip(Index(0)).expect("the first entry");
+        machine.apply(Index(1), &raise).expect("a known level");
+        let mut image = machine.image();
+        Arc::make_mut(&mut image.state).kv = import.finish();
+        image
+    }
+
+    /// Adds `amount` to the revisions of the etcd keys and of the coordinator metadata, and compacts both
+    /// there. A watcher that resumes from an earlier revision then gets an error and reads the state again.
+    ///
+    /// Returns `None` if a revision would become too large.
+    #[must_use]
+    pub fn with_bumped_revisions(mut self, amount: u64) -> Option<Self> {
+        let bumped = |revision: Revision| {
+            let sum = revision.0.checked_add(amount)?;
+            (sum <= KV_RESTORED_REVISION_MAX).then_some(Revision(sum))
+        };
+
+        let (keys, meta) = (bumped(self.kv_revision())?, bumped(self.revision())?);
+        let state = Arc::make_mut(&mut self.state);
+
+        state.kv = state.kv.at_revision(keys);
+        let metadata = &mut state.coordinator.metadata;
+        metadata.rows = metadata.rows.at_revision(meta);
+        Some(self)
+    }
+}

@@ -1,0 +1,158 @@
+//! The stored form of rejections: a code, and a few names and numbers.
+
+use quorate_coordinator::{CoordinatorRejection, NameKind, NameRule};
+use quorate_format::v1::{self, RefusalCode as Code};
+use quorate_kv::KvRejection;
+use quorate_state::stored::Stored;
+use quorate_state::{InvalidParameter, ParameterRule, ShapeRule};
+
+use crate::rejection::Rejection;
+
+/// The kind of a name and the rule that it breaks share one number, with the kind in the hundreds.
+const KIND_FACTOR: u32 = 100;
+/// The codes of the parameter rules that have bounds. Shape rules start at `SHAPES`.
+const RANGE: u32 = 1;
+const TOO_LONG: u32 = 2;
+const TOO_MANY: u32 = 3;
+const SHAPES: u32 = 100;
+
+/// One line for each rejection, `Variant { field: stored_field }`, and `= Code` if its code has another name.
+/// Each block names an enum, after the variant of [`Rejection`] that holds it.
+macro_rules! rejections {
+    ($($outer:tt $enum:ident { $($variant:ident { $($field:ident: $stored:ident),* } $(= $code:ident)?)+ })+) => {
+        pub(super) fn to_stored(rejection: &Rejection) -> v1::Refusal {
+            match rejection {
+                Rejection::Coordinator(CoordinatorRejection::InvalidName { kind, name, rule }) => v1::Refusal {
+                    code: Code::InvalidName.into(),
+                    name: name.clone(),
+                    rule: kind.number() * KIND_FACTOR + rule.number(),
+                    ..v1::Refusal::default()
+                },
+                Rejection::InvalidParameter(invalid)
+                | Rejection::Kv(KvRejection::InvalidParameter(invalid))
+                | Rejection::Coordinator(CoordinatorRejection::InvalidParameter(invalid)) => {
+                    invalid_parameter_to_stored(&invalid.parameter, &invalid.rule)
+                }
+                $($(rejections!(@in $outer $enum::$variant { $($field),* }) => v1::Refusal {
+                    code: rejections!(@code $($code)? $variant).into(),
+                    $($stored: Stored::to_stored($field),)*
+                    ..v1::Refusal::default()
+                },)+)+
+            }
+        }
+
+        pub(super) fn from_stored(stored: v1::Refusal) -> Option<Rejection> {
+            Some(match stored.code() {
+                Code::Unspecified => return None,
+                Code::InvalidName => Rejection::Coordinator(CoordinatorRejection::InvalidName {
+                    kind: NameKind::from_number(stored.rule / KIND_FACTOR)?,
+                    name: stored.name,
+                    rule: NameRule::from_number(stored.rule % KIND_FACTOR)?,
+                }),
+                Code::InvalidParameter => invalid_parameter_from_stored(stored)?,
+                $($(rejections!(@code $($code)? $variant) => {
+                    Rejection::from($enum::$variant { $($field: Stored::from_stored(stored.$stored).ok()?),* })
+                })+)+
+            })
+        }
+    };
+    (@in [] $pattern:pat) => { $pattern };
+    (@in [$outer:ident] $pattern:pat) => { Rejection::$outer($pattern) };
+    (@code $code:ident $($variant:ident)?) => { Code::$code };
+}
+
+rejections! {
+    [] Rejection {
+        ClientUnknown { client: client }
+        RequestBelowFloor { sequence: number, floor: bound } = RequestForgotten
+        ClientResultsLimit {} = ClientAnswersLimit
+        ClientLimit {}
+        FeatureLevel { needs: number, has: bound }
+    }
+    [Kv] KvRejection {
+        Compacted { floor: bound } = KvCompacted
+        FutureRevision { revision: number } = KvFutureRevision
+        KeyNotFound {} = KvKeyNotFound
+        LeaseNotFound { lease: number } = KvLeaseNotFound
+        LeaseExists { lease: number } = KvLeaseExists
+        LeaseLimit {} = KvLeaseLimit
+        Alarm { kind: rule } = KvAlarm
+        Auth { rule: rule } = KvAuth
+    }
+    [Coordinator] CoordinatorRejection {
+        InvalidSchema { field: name, rule: rule }
+        DatabaseNotFound { name: name }
+        DatabaseExists { name: name }
+        DatabaseNotEmpty { name: name }
+        DatabaseIsDefault {}
+        DatabaseLimit {}
+        CollectionNotFound { database: scope, name: name }
+        CollectionIdNotFound { id: number }
+        CollectionExists { database: scope, name: name }
+        CollectionLimit {}
+        CollectionAliasConflict { database: scope, name: name, why: rule }
+        PartitionNotFound { collection: scope, name: name }
+        PartitionLimit { collection: scope }
+        PartitionFixed { collection: scope, name: name, why: rule }
+        CapacityLimit {}
+        AliasNotFound { database: scope, name: name }
+        AliasExists { database: scope, name: name, collection: other }
+        AliasCollectionConflict { database: scope, name: name }
+        AliasLimit { collection: scope }
+        SessionNotFound { session: number, epoch: bound }
+        SessionFenced { session: number, epoch: bound }
+        SessionLimit {}
+        WorkerNotFound { id: number }
+        CollectionNotLoaded { collection: scope }
+        ReplicasTooFew { collection: scope, resource_group: name, replicas: number }
+        ReplicaNotFound { collection: scope, id: number }
+        ResourceGroupNotFound { name: name }
+        ResourceGroupExists { name: name }
+        ResourceGroupNotEmpty { name: name }
+        ResourceGroupIsDefault {}
+        ResourceGroupLimit {}
+        QueryNodeNotFound { name: name }
+        TransferredNodeLimit {}
+        InvalidIndex { name: name, rule: rule }
+        IndexNotFound { collection: scope, name: name }
+        IndexExists { collection: scope, name: name, why: rule }
+        SegmentNotFound { collection: bound, segment: number }
+        ChannelNotFound { collection: number, shard: bound }
+        ChannelNotHeld { collection: number, shard: bound }
+        SegmentState { segment: number, is: rule, wanted: bound }
+        SegmentAssigned { segment: number, until: bound }
+        SegmentBehind { segment: number, checkpoint: bound }
+        SegmentChanged { segment: number }
+        SegmentExists { segment: number }
+        SegmentBinlogLimit { segment: number }
+    }
+}
+
+fn invalid_parameter_to_stored(parameter: &str, rule: &ParameterRule) -> v1::Refusal {
+    let (rule, number, bound) = match *rule {
+        ParameterRule::Range { min, max } => (RANGE, min, max),
+        ParameterRule::TooLong { max } => (TOO_LONG, 0, max),
+        ParameterRule::TooMany { max } => (TOO_MANY, 0, max),
+        ParameterRule::Shape(rule) => (SHAPES + rule.number(), 0, 0),
+    };
+    v1::Refusal {
+        code: Code::InvalidParameter.into(),
+        name: parameter.to_owned(),
+        rule,
+        number,
+        bound,
+        ..v1::Refusal::default()
+    }
+}
+
+fn invalid_parameter_from_stored(stored: v1::Refusal) -> Option<Rejection> {
+    let (min, max) = (stored.number, stored.bound);
+    let rule = match stored.rule {
+        RANGE => ParameterRule::Range { min, max },
+        TOO_LONG => ParameterRule::TooLong { max },
+        TOO_MANY => ParameterRule::TooMany { max },
+        shape => ParameterRule::Shape(ShapeRule::from_number(shape.checked_sub(SHAPES)?)?),
+    };
+    let parameter = stored.name;
+    Some(InvalidParameter { parameter, rule }.into())
+}

@@ -1,0 +1,379 @@
+//! Tests of changes to users and roles, and of permission checks when commands are applied.
+
+use bytes::Bytes;
+use quorate_kv::{
+    KvAccess, KvAuthChange, KvAuthRule, KvCaller, KvCommand, KvOp, KvPassword, KvPasswordKind, KvPermission,
+    KvPut, KvSecret, KvTxn,
+};
+use quorate_types::Revision;
+use quorate_types::limits::{KV_AUTH_NAME_BYTES_MAX, KV_PERMISSION_BYTES_PER_ROLE_MAX};
+
+use crate::command::Command;
+use crate::fixture::{Log, create};
+use crate::image::Image;
+use crate::rejection::Rejection;
+use crate::reply::Outcome;
+
+fn named(name: &str) -> String {
+    name.to_owned()
+}
+
+fn password(text: &str) -> Option<KvPassword> {
+    Some(KvPassword {
+        kind: KvPasswordKind::Pbkdf2HmacSha512,
+        rounds: 1,
+        salt: Bytes::new(),
+        hash: Bytes::copy_from_slice(text.as_bytes()),
+    })
+}
+
+fn enable_auth(secret: u8) -> KvAuthChange {
+    let secret = KvSecret(Bytes::from(vec![secret; 32]));
+    KvAuthChange::Enable { secret }
+}
+
+fn new_user(name: &str) -> KvAuthChange {
+    KvAuthChange::AddUser {
+        name: named(name),
+        no_password: false,
+        password: password("p"),
+    }
+}
+
+fn remove_user(name: &str) -> KvAuthChange {
+    KvAuthChange::DeleteUser { name: named(name) }
+}
+
+fn passwd(name: &str, to: &str) -> KvAuthChange {
+    KvAuthChange::ChangePassword {
+        name: named(name),
+        password: password(to),
+    }
+}
+
+fn add_to_role(user: &str, role: &str) -> KvAuthChange {
+    let (user, role) = (named(user), named(role));
+    KvAuthChange::GrantRole { user, role }
+}
+
+fn remove_from_role(user: &str, role: &str) -> KvAuthChange {
+    let (user, role) = (named(user), named(role));
+    KvAuthChange::RevokeRole { user, role }
+}
+
+fn new_role(name: &str) -> KvAuthChange {
+    KvAuthChange::AddRole { name: named(name) }
+}
+
+fn remove_role(name: &str) -> KvAuthChange {
+    KvAuthChange::DeleteRole { name: named(name) }
+}
+
+fn allow(role: &str, access: KvAccess, key: &str, range_end: &str) -> KvAuthChange {
+    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+    KvAuthChange::GrantPermission {
+        role: named(role),
+        permission: Some(KvPermission {
+            access,
+            key: bytes(key),
+            range_end: bytes(range_end),
+        }),
+    }
+}
+
+fn disallow(role: &str, key: &str, range_end: &str) -> KvAuthChange {
+    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+    KvAuthChange::RevokePermission {
+        role: named(role),
+        key: bytes(key),
+        range_end: bytes(range_end),
+    }
+}
+
+fn put(key: &'static str) -> Command {
+    let put = KvPut {
+        key: Bytes::from(key),
+        ..KvPut::default()
+    };
+    Command::from(KvTxn {
+        success: vec![KvOp::Put(put)],
+        ..KvTxn::default()
+    })
+}
+
+fn by(user: &str, revision: u64, command: Command) -> Command {
+    let user = named(user);
+    Command::AsUser(KvCaller { user, revision }, Box::new(command))
+}
+
+fn log() -> Log {
+    let mut log = Log::new();
+    assert!(log.apply(&Command::RaiseFeatureLevel { level: 4 }).is_ok());
+    log
+}
+
+/// Applies a change, and returns its outcome and the auth revision after it.
+fn apply_change(log: &mut Log, change: KvAuthChange) -> (Outcome, u64) {
+    let outcome = log.apply(&Command::from(change));
+    (outcome, log.machine.image().kv_auth().revision())
+}
+
+fn image(log: &Log) -> Image {
+    log.machine.image()
+}
+
+#[test]
+fn changes_are_validated_and_increment_the_auth_revision() {
+    use KvAccess::{Read, ReadWrite};
+    let steps: Vec<(KvAuthChange, Result<u64, KvAuthRule>)> = vec![
+        (enable_auth(1), Err(KvAuthRule::RootUserNotFound)),
+        (new_user(""), Err(KvAuthRule::UserEmpty)),
+        (new_user("root"), Ok(2)),
+        (new_user("root"), Err(KvAuthRule::UserExists)),
+        (enable_auth(1), Err(KvAuthRule::RootRoleNotGranted)),
+        (add_to_role("root", "none"), Err(KvAuthRule::RoleNotFound)),
+        (add_to_role("none", "root"), Err(KvAuthRule::UserNotFound)),
+        (add_to_role("root", "root"), Ok(3)),
+        (add_to_role("root", "root"), Ok(3)),
+        (new_role(""), Err(KvAuthRule::RoleEmpty)),
+        (new_role("r"), Ok(4)),
+        (new_role("r"), Err(KvAuthRule::RoleExists)),
+        (remove_role("none"), Err(KvAuthRule::RoleNotFound)),
+        (allow("r", Read, "b", "d"), Ok(5)),
+        (allow("r", Read, "b", "c"), Ok(6)),
+        (allow("r", Read, "a", ""), Ok(7)),
+        (allow("r", ReadWrite, "b", "c"), Ok(8)),
+        (allow("none", Read, "a", ""), Err(KvAuthRule::RoleNotFound)),
+        (allow("r", Read, "", ""), Err(KvAuthRule::InvalidManagement)),
+        (allow("r", Read, "b", "a"), Err(KvAuthRule::InvalidManagement)),
+        (allow("r", Read, "b", "\0"), Ok(9)),
+        (disallow("r", "b", "\0"), Ok(10)),
+        (disallow("r", "b", "\0"), Err(KvAuthRule::PermissionNotGranted)),
+        (disallow("none", "b", ""), Err(KvAuthRule::RoleNotFound)),
+        (new_user("one"), Ok(11)),
+        (add_to_role("one", "r"), Ok(12)),
+        (remove_from_role("one", "root"), Err(KvAuthRule::RoleNotGranted)),
+        (remove_from_role("none", "r"), Err(KvAuthRule::UserNotFound)),
+        (passwd("none", "x"), Err(KvAuthRule::UserNotFound)),
+        (passwd("one", "x"), Ok(13)),
+        (remove_user("none"), Err(KvAuthRule::UserNotFound)),
+        (KvAuthChange::Disable, Ok(13)),
+    ];
+    let mut log = log();
+    for (change, want) in steps {
+        let case = format!("{change:?}");
+        let before = image(&log).kv_auth().revision();
+        let (outcome, revision) = apply_change(&mut log, change);
+        match want {
+            Ok(want) => assert_eq!((outcome.is_ok(), revision), (true, want), "{case}"),
+            Err(rule) => assert_eq!((outcome, revision), (Err(rule.into()), before), "{case}"),
+        }
+    }
+    let image = image(&log);
+    assert_eq!(
+        image.kv_revision(),
+        Revision(1),
+        "the revision of the keys is unchanged"
+    );
+    let permissions = image.kv_auth().role("r").unwrap_or_default().iter();
+    let listed: Vec<_> = permissions
+        .map(|entry| (entry.access, &entry.key[..], &entry.range_end[..]))
+        .collect();
+    assert_eq!(
+        listed,
+        [
+            (Read, &b"a"[..], &b""[..]),
+            (Read, b"b", b"d"),
+            (ReadWrite, b"b", b"c")
+        ]
+    );
+    let entry = image.kv_auth().user("one").expect("added");
+    assert_eq!((&entry.roles[..], entry.since), (&[named("r")][..], 13));
+    assert_eq!(entry.password, password("x"));
+    let without_permission = KvAuthChange::GrantPermission {
+        role: named("none"),
+        permission: None,
+    };
+    assert_eq!(
+        apply_change(&mut log, without_permission).0,
+        Err(KvAuthRule::PermissionNotGiven.into())
+    );
+}
+
+/// A log with authentication enabled at auth revision 7, and a user `one` that may write the key `k`.
+fn enabled() -> Log {
+    let mut log = log();
+    for change in [
+        new_user("root"),
+        add_to_role("root", "root"),
+        new_role("writes"),
+        allow("writes", KvAccess::Write, "k", ""),
+        new_user("one"),
+    ] {
+        assert!(apply_change(&mut log, change).0.is_ok());
+    }
+    assert!(log.apply(&Command::from(add_to_role("one", "writes"))).is_ok());
+    let (outcome, revision) = apply_change(&mut log, enable_auth(1));
+    assert_eq!((outcome.is_ok(), revision), (true, 7));
+    log
+}
+
+#[test]
+fn commands_need_permission_while_auth_is_enabled() {
+    let denied = |rule: KvAuthRule| Err(rule.into());
+    let mut log = enabled();
+    assert_eq!(log.apply(&put("k")), denied(KvAuthRule::UserEmpty));
+    assert_eq!(
+        log.apply(&by("one", 6, put("k"))),
+        denied(KvAuthRule::OldRevision)
+    );
+    assert_eq!(
+        log.apply(&by("none", 7, put("k"))),
+        denied(KvAuthRule::OldRevision)
+    );
+    assert!(log.apply(&by("one", 7, put("k"))).is_ok());
+    assert_eq!(
+        log.apply(&by("one", 7, put("l"))),
+        denied(KvAuthRule::PermissionDenied)
+    );
+    assert!(log.apply(&by("root", 7, put("l"))).is_ok());
+    let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
+    assert_eq!(log.apply(&grant), denied(KvAuthRule::UserEmpty));
+    assert!(log.apply(&by("one", 7, grant)).is_ok());
+    let revoke = Command::Kv(KvCommand::RevokeLease { lease: 1 });
+    assert_eq!(log.apply(&revoke), denied(KvAuthRule::UserEmpty));
+    assert!(log.apply(&by("one", 7, revoke)).is_ok());
+    let add = Command::from(new_user("two"));
+    assert_eq!(log.apply(&add), denied(KvAuthRule::UserEmpty));
+    assert_eq!(
+        log.apply(&by("one", 7, add.clone())),
+        denied(KvAuthRule::PermissionDenied)
+    );
+    assert!(log.apply(&by("root", 7, add)).is_ok());
+    assert!(log.apply(&create("books")).is_ok());
+    assert_eq!(image(&log).kv_revision(), Revision(3));
+}
+
+#[test]
+fn internal_commands_need_no_permission() {
+    let mut log = enabled();
+    let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
+    assert!(log.apply(&by("root", 7, grant)).is_ok());
+    let mut leased = put("l");
+    if let Command::Kv(KvCommand::Txn(txn)) = &mut leased
+        && let Some(KvOp::Put(put)) = txn.success.first_mut()
+    {
+        put.lease = 1;
+    }
+    assert!(log.apply(&by("root", 7, leased)).is_ok());
+    // An expiry is an internal command, and has no caller.
+    let grants = vec![image(&log).kv_lease(1).expect("granted").grant];
+    assert!(
+        log.apply(&Command::Kv(KvCommand::ExpireLeases { grants }))
+            .is_ok()
+    );
+    assert_eq!(image(&log).kv_lease(1), None);
+    assert_eq!(image(&log).kv_revision(), Revision(3), "its key went with it");
+    assert!(
+        log.apply(&Command::Kv(KvCommand::Compact { revision: 3 }))
+            .is_ok()
+    );
+    assert_eq!(image(&log).kv_compacted(), Revision(3));
+}
+
+#[test]
+fn root_is_protected_while_auth_is_enabled() {
+    let mut log = enabled();
+    let root = |change| by("root", 7, Command::from(change));
+    for change in [
+        remove_user("root"),
+        remove_from_role("root", "root"),
+        remove_role("root"),
+    ] {
+        let case = format!("{change:?}");
+        assert_eq!(
+            log.apply(&root(change)),
+            Err(KvAuthRule::InvalidManagement.into()),
+            "{case}"
+        );
+    }
+    assert!(log.apply(&root(enable_auth(2))).is_ok(), "it is enabled already");
+    let secret = |log: &Log| image(log).kv_auth().secret().cloned();
+    assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![1; 32]))));
+    assert!(log.apply(&root(KvAuthChange::Disable)).is_ok());
+    assert!(log.apply(&put("k")).is_ok(), "permissions are no longer checked");
+    assert_eq!(apply_change(&mut log, enable_auth(3)).1, 8);
+    assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![3; 32]))));
+    assert_eq!(
+        log.apply(&by("root", 7, put("k"))),
+        Err(KvAuthRule::OldRevision.into()),
+        "an earlier login is out of date"
+    );
+    assert!(log.apply(&by("root", 8, put("k"))).is_ok());
+}
+
+#[test]
+fn permissions_are_checked_when_a_command_is_applied() {
+    let revocations: [(KvAuthChange, KvAuthRule); 5] = [
+        (remove_user("one"), KvAuthRule::OldRevision),
+        (passwd("one", "new"), KvAuthRule::OldRevision),
+        (remove_from_role("one", "writes"), KvAuthRule::PermissionDenied),
+        (disallow("writes", "k", ""), KvAuthRule::PermissionDenied),
+        (remove_role("writes"), KvAuthRule::PermissionDenied),
+    ];
+    for (change, rule) in revocations {
+        let case = format!("{change:?}");
+        let mut log = enabled();
+        assert!(log.apply(&by("one", 7, put("k"))).is_ok());
+        assert!(log.apply(&by("root", 7, Command::from(change))).is_ok(), "{case}");
+        assert_eq!(log.apply(&by("one", 7, put("k"))), Err(rule.into()), "{case}");
+    }
+}
+
+#[test]
+fn auth_commands_are_rejected_below_their_feature_level() {
+    let mut log = Log::new();
+    assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
+    let rejection = Rejection::FeatureLevel { needs: 4, has: 3 };
+    assert_eq!(log.apply(&Command::from(new_user("a"))), Err(rejection.clone()));
+    assert_eq!(log.apply(&by("a", 1, put("k"))), Err(rejection));
+    assert!(log.apply(&put("k")).is_ok());
+}
+
+#[test]
+fn names_and_numbers_are_bounded() {
+    let mut log = log();
+    let long = "n".repeat(KV_AUTH_NAME_BYTES_MAX + 1);
+    assert_eq!(
+        apply_change(&mut log, new_user(&long)).0,
+        Err(KvAuthRule::Limit.into())
+    );
+    assert_eq!(
+        apply_change(&mut log, new_role(&long)).0,
+        Err(KvAuthRule::Limit.into())
+    );
+    assert!(apply_change(&mut log, new_user(&long[1..])).0.is_ok());
+    assert!(apply_change(&mut log, new_role("r")).0.is_ok());
+    let large = "k".repeat(KV_PERMISSION_BYTES_PER_ROLE_MAX);
+    assert!(
+        apply_change(&mut log, allow("r", KvAccess::Read, &large, ""))
+            .0
+            .is_ok()
+    );
+    let one_more = allow("r", KvAccess::Read, "k", "");
+    assert_eq!(apply_change(&mut log, one_more).0, Err(KvAuthRule::Limit.into()));
+    let no_password = KvAuthChange::AddUser {
+        name: named("p"),
+        no_password: true,
+        password: password("x"),
+    };
+    assert!(apply_change(&mut log, no_password).0.is_ok());
+    assert!(apply_change(&mut log, passwd("p", "x")).0.is_ok());
+    assert_eq!(
+        image(&log)
+            .kv_auth()
+            .user("p")
+            .and_then(|user| user.password.clone()),
+        None
+    );
+}

@@ -1,0 +1,193 @@
+//! Tests of etcd leases.
+
+use bytes::Bytes;
+use quorate_kv::{KvCommand, KvDelete, KvOp, KvPut, KvRejection, KvReply, KvTxn};
+use quorate_state::{InvalidParameter, ParameterRule};
+use quorate_types::Revision;
+use quorate_types::limits::KV_LEASE_TTL_S_MAX;
+
+use crate::command::Command;
+use crate::fixture::Log;
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+
+fn log() -> Log {
+    let mut log = Log::new();
+    assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
+    log
+}
+
+fn grant(lease: i64) -> Command {
+    Command::Kv(KvCommand::GrantLease { lease, ttl_s: 5 })
+}
+
+fn run(ops: Vec<KvOp>) -> Command {
+    Command::from(KvTxn {
+        success: ops,
+        ..KvTxn::default()
+    })
+}
+
+fn put(key: &'static str, lease: i64) -> Command {
+    run(vec![KvOp::Put(KvPut {
+        key: Bytes::from_static(key.as_bytes()),
+        lease,
+        ..KvPut::default()
+    })])
+}
+
+fn keys(log: &Log, lease: i64) -> Vec<String> {
+    let image = log.machine.image();
+    let keys = image.kv_lease_keys(lease);
+    keys.map(|key| String::from_utf8_lossy(key).into_owned())
+        .collect()
+}
+
+fn revision(log: &Log) -> u64 {
+    assert!(log.machine.image().audit().is_ok());
+    log.machine.image().kv_revision().0
+}
+
+#[test]
+fn revoking_a_lease_deletes_its_keys_in_one_revision() {
+    let mut log = log();
+    assert_eq!(
+        log.apply(&grant(7)),
+        Ok(Reply::Kv(KvReply::LeaseGranted {
+            revision: Revision(1)
+        }))
+    );
+    for key in ["b", "a", "c"] {
+        assert!(log.apply(&put(key, 7)).is_ok());
+    }
+    assert!(log.apply(&put("d", 0)).is_ok());
+    assert_eq!(keys(&log, 7), ["a", "b", "c"]);
+    assert_eq!(
+        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
+        Ok(Reply::Kv(KvReply::LeaseRevoked {
+            revision: Revision(6)
+        }))
+    );
+    assert_eq!((revision(&log), keys(&log, 7)), (6, vec![]));
+    assert_eq!(
+        log.apply(&put("a", 7)),
+        Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 })),
+        "it is gone"
+    );
+    assert_eq!(
+        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
+        Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 }))
+    );
+    assert!(log.apply(&grant(8)).is_ok());
+    assert_eq!(
+        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 8 })),
+        Ok(Reply::Kv(KvReply::LeaseRevoked {
+            revision: Revision(6)
+        })),
+        "without keys there is no revision"
+    );
+}
+
+#[test]
+fn a_key_has_the_lease_of_its_last_write() {
+    let mut log = log();
+    assert!(log.apply(&grant(1)).is_ok());
+    assert!(log.apply(&grant(2)).is_ok());
+    assert!(log.apply(&put("a", 1)).is_ok());
+    assert!(log.apply(&put("b", 1)).is_ok());
+    assert!(log.apply(&put("c", 1)).is_ok());
+    assert!(log.apply(&put("a", 2)).is_ok());
+    assert!(log.apply(&put("b", 0)).is_ok());
+    assert_eq!(
+        (keys(&log, 1), keys(&log, 2)),
+        (vec!["c".into()], vec!["a".into()])
+    );
+    let kept = KvOp::Put(KvPut {
+        key: Bytes::from_static(b"a"),
+        ignore_lease: true,
+        ..KvPut::default()
+    });
+    assert!(log.apply(&run(vec![kept])).is_ok());
+    assert_eq!(keys(&log, 2), ["a"]);
+    let delete = KvOp::Delete(KvDelete {
+        key: Bytes::from_static(b"a"),
+        ..KvDelete::default()
+    });
+    assert!(log.apply(&run(vec![delete])).is_ok());
+    assert_eq!(keys(&log, 2), [""; 0]);
+    assert_eq!(revision(&log), 8);
+}
+
+#[test]
+fn expiry_ends_only_the_grant_that_it_names() {
+    let mut log = log();
+    let granted = |log: &Log, lease| log.machine.image().kv_lease(lease).map(|lease| lease.grant);
+    for lease in [1, 2, 3] {
+        assert!(log.apply(&grant(lease)).is_ok());
+    }
+    assert!(log.apply(&put("a", 1)).is_ok());
+    assert!(log.apply(&put("b", 2)).is_ok());
+    let grants: Vec<_> = [1, 2, 3].into_iter().filter_map(|id| granted(&log, id)).collect();
+    assert!(
+        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 2 }))
+            .is_ok()
+    );
+    assert!(log.apply(&grant(2)).is_ok());
+    assert!(log.apply(&put("b", 2)).is_ok());
+    assert_eq!(revision(&log), 5);
+    let expire = Command::Kv(KvCommand::ExpireLeases { grants });
+    assert_eq!(log.apply(&expire), Ok(Reply::LeasesExpired { count: 2 }));
+    assert_eq!((keys(&log, 1), keys(&log, 2)), (vec![], vec!["b".into()]));
+    assert_eq!((granted(&log, 1), granted(&log, 3)), (None, None));
+    assert_eq!(revision(&log), 6);
+    assert_eq!(log.apply(&expire), Ok(Reply::LeasesExpired { count: 0 }));
+}
+
+#[test]
+fn each_expired_lease_creates_its_own_revision() {
+    let mut log = log();
+    for (lease, key) in [(1, "a"), (2, "b")] {
+        assert!(log.apply(&grant(lease)).is_ok());
+        assert!(log.apply(&put(key, lease)).is_ok());
+    }
+    let image = log.machine.image();
+    let grants = image.kv_leases().iter().map(|lease| lease.grant).collect();
+    assert!(
+        log.apply(&Command::Kv(KvCommand::ExpireLeases { grants }))
+            .is_ok()
+    );
+    assert_eq!(revision(&log), 5);
+}
+
+#[test]
+fn invalid_grants_are_rejected_and_change_nothing() {
+    let mut log = log();
+    assert!(log.apply(&grant(7)).is_ok());
+    let range = || {
+        let (min, max) = (1, KV_LEASE_TTL_S_MAX);
+        Rejection::from(InvalidParameter::new("ttl_s", ParameterRule::Range { min, max }))
+    };
+    let cases = [
+        (7, 5, Rejection::Kv(KvRejection::LeaseExists { lease: 7 })),
+        (0, 5, Rejection::Kv(KvRejection::LeaseNotFound { lease: 0 })),
+        (8, 0, range()),
+        (8, KV_LEASE_TTL_S_MAX + 1, range()),
+    ];
+    for (lease, ttl_s, want) in cases {
+        let before = log.machine.image().content_digest();
+        assert_eq!(
+            log.apply(&Command::Kv(KvCommand::GrantLease { lease, ttl_s })),
+            Err(want)
+        );
+        assert_eq!(log.machine.image().content_digest(), before);
+    }
+    for lease in [i64::MIN, i64::MAX, -1] {
+        assert!(log.apply(&grant(lease)).is_ok(), "clients choose any number");
+    }
+    let mut below = Log::new();
+    assert!(below.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
+    assert_eq!(
+        below.apply(&grant(7)),
+        Err(Rejection::FeatureLevel { needs: 3, has: 2 })
+    );
+}

@@ -1,0 +1,372 @@
+//! An ordered, revisioned, persistent map from keys to rows, with the history of its latest changes.
+//!
+//! A commit creates one revision, with its changes in write order, unless it changes nothing. Cloning is
+//! O(1), and so is the digest update for each changed row.
+//!
+//! Keys and values are opaque bytes here; [`crate::table`] gives them types. The etcd store
+//! uses separate keyspaces, each with its own revision and history. They store their rows differently from
+//! the metadata (`storage`).
+
+pub(crate) mod cursor;
+pub(crate) mod history;
+pub(crate) mod packed;
+pub(crate) mod row;
+pub(crate) mod storage;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::ordmap::DiffItem;
+use quorate_types::Revision;
+
+use cursor::Cursor;
+use history::History;
+use packed::Packed;
+use row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest};
+use storage::{Put, RowStorage, ScannedKey, SharedRows};
+
+/// The rows, revision, history and digest of one keyspace.
+#[derive(Debug, Clone)]
+pub struct Keyspace<S = Packed> {
+    tag: KeyspaceTag,
+    revision: Revision,
+    rows: S,
+    history: History,
+    /// Wrapping sum of the digests of all rows.
+    digest: u128,
+    /// Bytes of all keys and values.
+    bytes: u64,
+}
+
+impl<S: RowStorage> Keyspace<S> {
+    /// An empty keyspace at `revision`, which can be watched from `floor` on.
+    pub fn new(tag: KeyspaceTag, revision: Revision, floor: Revision) -> Self {
+        Self {
+            tag,
+            revision,
+            rows: S::default(),
+            history: History::new(floor),
+            digest: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Restores from a snapshot.
+    pub fn from_parts(tag: KeyspaceTag, revision: Revision, rows: S, history: History) -> Self {
+        let (mut digest, mut bytes) = (0u128, 0);
+        rows.each(|key, row| {
+            digest = digest.wrapping_add(row_digest(tag, key, row));
+            bytes += row_bytes(key, row);
+        });
+        Self {
+            tag,
+            revision,
+            rows,
+            history,
+            digest,
+            bytes,
+        }
+    }
+
+    /// Which keyspace this is.
+    pub fn tag(&self) -> KeyspaceTag {
+        self.tag
+    }
+
+    /// The revision of the last commit.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// The recent changes.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Drops the whole history.
+    pub fn clear_history(&mut self) {
+        self.history = History::new(self.revision.next());
+    }
+
+    /// The wrapping sum of the digests of all rows. O(1).
+    pub fn digest(&self) -> u128 {
+        self.digest
+    }
+
+    /// The size of all keys and values. O(1).
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The number of rows.
+    pub fn row_count(&self) -> usize {
+        self.rows.row_count()
+    }
+
+    /// The rows whose keys start with `prefix`. The iterator owns a clone of the rows, and can move between
+    /// threads.
+    pub fn cursor(&self, prefix: Vec<u8>) -> Cursor<S> {
+        Cursor::new(self.rows.clone(), prefix)
+    }
+
+    /// Iterates over a clone of all rows; see [`RowStorage::drain`].
+    pub fn drain(&self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<S> {
+        self.rows.clone().drain()
+    }
+
+    /// Applies the writes as one revision. Returns `None` if nothing changed. Deleting a missing key is not a
+    /// change, but a put always is, even of the same value.
+    pub fn commit(&mut self, writes: Vec<Write>) -> Option<Arc<ChangeSet>> {
+        let write = |(key, value): Write| self.write(key, value.map(|value| RowWrite { value, lease: 0 }));
+        let changes = writes.into_iter().filter_map(write).collect();
+        let set = self.close(changes)?;
+        self.history.trim();
+        Some(set)
+    }
+
+    /// Applies one write of the next revision. Returns `None` if it changes nothing. The caller must pass all
+    /// changes to [`Keyspace::close`], or drop the keyspace.
+    pub fn write(&mut self, key: Bytes, written: Option<RowWrite>) -> Option<Change> {
+        let revision = self.revision.next();
+        let (key, before, after) = match written {
+            Some(written) => {
+                let row = |before: Option<&Row>| Row::written(written, before, revision);
+                let Put { key, before, after } = self.rows.put(key, row);
+                (key, before, Some(after))
+            }
+            None => {
+                let before = self.rows.take(&key)?;
+                (key, Some(before), None)
+            }
+        };
+        if let Some(row) = before.as_deref().map(RowRef::new) {
+            self.digest = self.digest.wrapping_sub(row_digest(self.tag, &key, row));
+            self.bytes -= row_bytes(&key, row);
+        }
+        if let Some(row) = after.as_deref().map(RowRef::new) {
+            self.digest = self.digest.wrapping_add(row_digest(self.tag, &key, row));
+            self.bytes += row_bytes(&key, row);
+        }
+        Some(Change { key, before, after })
+    }
+
+    /// Completes the next revision. If there are no changes, keeps the current revision and returns `None`.
+    pub fn close(&mut self, changes: Vec<Change>) -> Option<Arc<ChangeSet>> {
+        if changes.is_empty() {
+            return None;
+        }
+        self.revision = self.revision.next();
+        let set = Arc::new(ChangeSet {
+            revision: self.revision,
+            changes,
+        });
+        self.history.push(Arc::clone(&set));
+        Some(set)
+    }
+
+    /// Drops the changes below `floor`.
+    pub fn discard_history_before(&mut self, floor: Revision) {
+        self.history.discard_before(floor);
+    }
+
+    /// Raises the floor of the history, and leaves the sets below it in memory. `changes` and `bytes` are the
+    /// totals of the sets passed.
+    pub fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
+        self.history.raise_floor(floor, changes, bytes);
+    }
+
+    /// Removes a set that lies below the floor.
+    pub fn remove_compacted(&mut self, revision: Revision) {
+        self.history.remove_compacted(revision);
+    }
+
+    /// What [`Self::digest`] must be, computed from the rows.
+    pub fn recomputed_digest(&self) -> u128 {
+        let mut sum = 0u128;
+        self.rows
+            .each(|key, row| sum = sum.wrapping_add(row_digest(self.tag, key, row)));
+        sum
+    }
+}
+
+fn row_bytes(key: &[u8], row: RowRef<'_>) -> u64 {
+    (key.len() + row.value.len()) as u64
+}
+
+/// Reads of packed rows.
+impl Keyspace {
+    /// A copy of the rows at a later revision, without history.
+    #[must_use]
+    pub fn at_revision(&self, revision: Revision) -> Self {
+        let mut rows = Packed::default();
+        for (key, row) in self.drain() {
+            rows.put(key, |_| Arc::unwrap_or_clone(row));
+        }
+        Self::from_parts(self.tag, revision, rows, History::restored(revision.next(), []))
+    }
+
+    /// The value of a key.
+    pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
+        self.rows.value(key)
+    }
+
+    /// Copies a row out of its page.
+    pub fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
+        self.rows.row(key)
+    }
+
+    /// The keys that start with `prefix` and are greater than `after`, in ascending order, with their values.
+    pub fn scan<'a>(
+        &'a self,
+        prefix: Vec<u8>,
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (ScannedKey, &'a [u8])> + use<'a> {
+        let from = match after {
+            Some(after) if after >= prefix.as_slice() => Bound::Excluded(after),
+            _ => Bound::Included(prefix.as_slice()),
+        };
+        self.rows
+            .values(from)
+            .take_while(move |(key, _)| key.starts_with(&prefix))
+    }
+}
+
+/// Reads of shared rows.
+impl Keyspace<SharedRows> {
+    /// The row of a key.
+    pub fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
+        self.rows.get(key)
+    }
+
+    /// The rows between two keys, in key order.
+    pub fn between<'a>(
+        &'a self,
+        bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
+    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
+        // Most reads are of one key. A range would seek both of its ends, and allocate for each.
+        let (one, many) = match bounds {
+            (Bound::Included(first), Bound::Included(last)) if first == last => {
+                (self.rows.get_key_value(first), None)
+            }
+            _ => (None, Some(self.rows.range::<_, [u8]>(bounds))),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    /// The keys whose rows differ from those in `before`, each with its old and new row. The cost is
+    /// proportional to the number of differences.
+    pub fn differences<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (&'a Bytes, Option<&'a Arc<Row>>, Option<&'a Arc<Row>>)> + use<'a> {
+        before.rows.diff(&self.rows).map(|item| match item {
+            DiffItem::Add(key, new_row) => (key, None, Some(new_row)),
+            DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
+            DiffItem::Remove(key, old_row) => (key, Some(old_row), None),
+        })
+    }
+
+    /// All rows, by key.
+    pub fn rows(&self) -> &SharedRows {
+        &self.rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(key: &'static str, value: &'static str) -> Write {
+        (Bytes::from(key), Some(Bytes::from(value)))
+    }
+
+    fn delete(key: &'static str) -> Write {
+        (Bytes::from(key), None)
+    }
+
+    fn space() -> Keyspace {
+        Keyspace::new(KeyspaceTag::Meta, Revision(1), Revision(2))
+    }
+
+    #[test]
+    fn a_commit_is_one_revision_with_its_changes_in_write_order() {
+        let mut space = space();
+        let set = space.commit(vec![put("b", "1"), put("a", "2")]).expect("changes");
+        assert_eq!(set.revision, Revision(2));
+        let keys: Vec<_> = set.changes.iter().map(|change| &change.key[..]).collect();
+        assert_eq!(keys, [b"b", b"a"]);
+        let row = space.rows.row(b"a").expect("written");
+        assert_eq!(
+            (row.create_revision, row.mod_revision, row.version),
+            (Revision(2), Revision(2), 1)
+        );
+
+        let set = space.commit(vec![put("a", "3"), delete("b")]).expect("changes");
+        assert_eq!(set.revision, Revision(3));
+        assert_eq!(set.changes[0].before.as_ref().map(|row| row.version), Some(1));
+        let row = space.rows.row(b"a").expect("written");
+        assert_eq!(
+            (row.create_revision, row.mod_revision, row.version),
+            (Revision(2), Revision(3), 2)
+        );
+        assert!(space.value(b"b").is_none());
+    }
+
+    #[test]
+    fn commit_without_changes_keeps_the_revision() {
+        let mut space = space();
+        assert_eq!(space.commit(vec![]), None);
+        assert_eq!(space.commit(vec![delete("a")]), None);
+        assert_eq!(space.revision(), Revision(1));
+    }
+
+    #[test]
+    fn recreated_row_restarts_at_version_one() {
+        let mut space = space();
+        space.commit(vec![put("a", "1")]);
+        space.commit(vec![delete("a")]);
+        space.commit(vec![put("a", "1")]);
+        let row = space.rows.row(b"a").expect("written");
+        assert_eq!((row.create_revision, row.version), (Revision(4), 1));
+    }
+
+    #[test]
+    fn a_scan_keeps_to_its_prefix_and_starts_after_its_key() {
+        let mut space = space();
+        space.commit(
+            ["a", "ba", "bb", "bc", "c"]
+                .into_iter()
+                .map(|key| put(key, "v"))
+                .collect(),
+        );
+        let keys = |prefix: &str, after: Option<&str>| {
+            let rows = space.scan(prefix.into(), after.map(str::as_bytes));
+            rows.map(|(key, _)| String::from_utf8_lossy(&key).into_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(keys("b", None), ["ba", "bb", "bc"]);
+        assert_eq!(keys("b", Some("bb")), ["bc"]);
+        assert_eq!(keys("b", Some("bbb")), ["bc"]);
+        assert_eq!(keys("b", Some("a")), ["ba", "bb", "bc"]);
+        assert_eq!(keys("b", Some("z")), [""; 0]);
+        assert_eq!(keys("", None).len(), 5);
+        let owned: Vec<_> = space.cursor(b"b".to_vec()).map(|(key, _)| key).collect();
+        assert_eq!(owned, ["ba", "bb", "bc"]);
+    }
+
+    #[test]
+    fn the_digest_and_the_bytes_follow_every_change() {
+        let mut space = space();
+        let empty = space.digest();
+        for writes in [
+            vec![put("a", "1"), put("b", "2")],
+            vec![put("a", "longer")],
+            vec![delete("b"), delete("a")],
+        ] {
+            space.commit(writes);
+            assert_eq!(space.digest(), space.recomputed_digest());
+        }
+        assert_eq!((space.digest(), space.bytes()), (empty, 0));
+    }
+}

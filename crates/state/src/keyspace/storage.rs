@@ -1,0 +1,114 @@
+//! The two ways in which a keyspace stores rows: shared, for rows that are often returned to clients, and
+//! packed, for rows that are numerous.
+//!
+//! [`super::Keyspace`] adds revisions and history.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use smallvec::SmallVec;
+
+use super::row::{Row, RowRef};
+
+/// An ordered map from keys to rows. Cloning is O(1).
+pub trait RowStorage: Clone + Default {
+    /// The row of a key.
+    fn row(&self, key: &[u8]) -> Option<Arc<Row>>;
+
+    /// Puts the row that `row` builds from the key's current row.
+    fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put;
+
+    /// The stored buffer of a key, for a caller that wants to share it. `None` if keys are not stored in one
+    /// piece.
+    fn stored_key(&self, _key: &[u8]) -> Option<&Bytes> {
+        None
+    }
+
+    /// Removes a row, and returns it.
+    fn take(&mut self, key: &[u8]) -> Option<Arc<Row>>;
+
+    /// The number of rows.
+    fn row_count(&self) -> usize;
+
+    /// Whether every stored key is less than `key`.
+    fn ends_before(&self, key: &[u8]) -> bool;
+
+    /// Visits all keys and rows in key order.
+    fn each(&self, visit: impl FnMut(&[u8], RowRef<'_>));
+
+    /// The rows from `from` on, in key order, as owned values.
+    fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)>;
+
+    /// All rows in key order. Each is released once it has been returned, so an iterator over an old state
+    /// keeps only its unread rows in memory.
+    fn drain(self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<Self>;
+}
+
+/// The result of a put.
+pub struct Put {
+    /// The stored key. If keys are stored in one piece, all versions of the row share this buffer.
+    pub key: Bytes,
+    /// The previous row.
+    pub before: Option<Arc<Row>>,
+    /// The new row.
+    pub after: Arc<Row>,
+}
+
+/// A copy of a key, which may be stored in two parts. The keys of the largest tables fit inline, without an
+/// allocation.
+pub type ScannedKey = SmallVec<[u8; 36]>;
+
+/// Each row has its own allocation, which readers share.
+pub type SharedRows = OrdMap<Bytes, Arc<Row>>;
+
+impl RowStorage for SharedRows {
+    fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
+        self.get(key).cloned()
+    }
+
+    fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
+        if let Some((kept, current)) = self.get_key_value_mut(&key) {
+            let after = Arc::new(row(Some(current)));
+            let before = Some(std::mem::replace(current, Arc::clone(&after)));
+            return Put {
+                key: kept.clone(),
+                before,
+                after,
+            };
+        }
+        let after = Arc::new(row(None));
+        let before = self.insert(key.clone(), Arc::clone(&after));
+        Put { key, before, after }
+    }
+
+    fn stored_key(&self, key: &[u8]) -> Option<&Bytes> {
+        self.get_key_value(key).map(|(kept, _)| kept)
+    }
+
+    fn take(&mut self, key: &[u8]) -> Option<Arc<Row>> {
+        self.remove(key)
+    }
+
+    fn row_count(&self) -> usize {
+        self.len()
+    }
+
+    fn ends_before(&self, key: &[u8]) -> bool {
+        self.get_max().is_none_or(|(last, _)| &last[..] < key)
+    }
+
+    fn each(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
+        self.iter().for_each(|(key, row)| visit(key, RowRef::new(row)));
+    }
+
+    fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
+        let rows = self.range::<_, [u8]>((from, Bound::Unbounded));
+        rows.map(|(key, row)| (key.clone(), Arc::clone(row)))
+    }
+
+    fn drain(self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
+        self.into_iter()
+    }
+}

@@ -1,0 +1,106 @@
+//! The rejection of a request parameter, which any command or read can return.
+
+use quorate_types::limits::NAME_BYTES_MAX;
+
+/// Why a parameter is invalid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ParameterRule {
+    /// A number out of range.
+    Range {
+        /// The minimum.
+        min: u64,
+        /// The maximum.
+        max: u64,
+    },
+    /// A string longer than `max` bytes.
+    TooLong {
+        /// The maximum length, in bytes.
+        max: u64,
+    },
+    /// A list or map with more than `max` entries.
+    TooMany {
+        /// The maximum number of entries.
+        max: u64,
+    },
+    /// A rule without a numeric bound.
+    Shape(ShapeRule),
+}
+
+codes! {
+    /// A parameter rule without a numeric bound.
+    ShapeRule {
+        Empty = 1 => "is empty",
+        Characters = 2 => "may contain only visible ASCII characters, no spaces",
+        Address = 3 => "is not host:port",
+        SetAndRemoved = 4 => "is both set and removed; do one of them",
+        Boolean = 5 => "is neither true nor false",
+        Integer = 6 => "is not a whole number in range",
+        OnlyWithPartitionKey = 7 => "needs a schema with a partition key",
+        Unchanged = 8 => "is the same as the current name",
+        Token = 9 => "is not a page token of this listing; start again without one",
+        AboveSequence = 10 => "is greater than the request's own sequence",
+        NotTogether = 20 => "are not all in the same partition and shard",
+        MoreRows = 21 => "have more rows than the inputs",
+        NeverGiven = 22 => "was never allocated; allocate ids first",
+        NamedTwice = 23 => "are named twice",
+        RoleCharacters = 30 => "may contain only letters, digits and the characters ._:/@-",
+        UnknownRole = 31 => "names no role that has candidates",
+        VacantRole = 32 => "names a role that has no holder",
+        NoStandby = 33 => "names a role that has no eligible standby",
+        NotStandby = 34 => "names no eligible standby of this role",
+    }
+}
+
+impl std::fmt::Display for ParameterRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Range { min, max } => write!(f, "must be from {min} to {max}"),
+            Self::TooLong { max } => write!(f, "is longer than {max} bytes"),
+            Self::TooMany { max } => write!(f, "has more than {max} entries"),
+            Self::Shape(rule) => rule.fmt(f),
+        }
+    }
+}
+
+/// The maximum length of a name in a rejection, in bytes. Valid names are never truncated.
+pub const REJECTED_NAME_BYTES_MAX: usize = NAME_BYTES_MAX;
+
+/// Truncates a name for use in a rejection.
+pub fn truncated(name: &str) -> String {
+    name[..name.floor_char_boundary(REJECTED_NAME_BYTES_MAX)].to_owned()
+}
+
+/// A request parameter that breaks a rule.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the parameter {parameter} {rule}")]
+pub struct InvalidParameter {
+    /// The path of the parameter in the request.
+    pub parameter: String,
+    /// The rule that it breaks.
+    pub rule: ParameterRule,
+}
+
+impl InvalidParameter {
+    /// Truncates `parameter`, which may include a name that the client chose.
+    pub fn new(parameter: impl AsRef<str>, rule: ParameterRule) -> Self {
+        let parameter = truncated(parameter.as_ref());
+        Self { parameter, rule }
+    }
+
+    /// Like [`Self::new`], for a rule without a numeric bound.
+    pub fn shape(parameter: impl AsRef<str>, rule: ShapeRule) -> Self {
+        Self::new(parameter, ParameterRule::Shape(rule))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_are_truncated_at_a_character_boundary() {
+        assert_eq!(truncated("books"), "books");
+        assert_eq!(truncated(&"a".repeat(300)).len(), 255);
+        assert_eq!(truncated(&"é".repeat(300)).len(), 254);
+    }
+}
