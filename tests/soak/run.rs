@@ -163,7 +163,7 @@ async fn round(
 ) -> Result<(), KitError> {
     let seeds = cluster.group().seeds();
     let prefix = format!("s{}", report.rounds);
-    let options = LoadOptions {
+    let load_options = LoadOptions {
         prefix: prefix.clone(),
         writers: 3,
         readers: 2,
@@ -171,8 +171,8 @@ async fn round(
         deadline: LONG,
         ..LoadOptions::default()
     };
-    let load = Load::start(&seeds, options).await?;
-    let options = EtcdLoadOptions {
+    let load = Load::start(&seeds, load_options).await?;
+    let etcd_options = EtcdLoadOptions {
         prefix: prefix.clone(),
         clients: 5,
         watchers: 4,
@@ -188,7 +188,7 @@ async fn round(
     let endpoints = proxy
         .as_ref()
         .map_or(&seeds[..], |proxy| slice::from_ref(&proxy.address));
-    let etcd = EtcdLoad::start(endpoints, options, LONG).await?;
+    let etcd = EtcdLoad::start(endpoints, etcd_options, LONG).await?;
     let clients = [connect(&seeds)?, connect(&seeds)?];
     let timestamps = TimestampLoad::start(&clients, [1, 100]);
     let data_nodes = DataNodes::start(&clients, &format!("channels{}", report.rounds), SHARDS, NODES).await?;
