@@ -33,7 +33,6 @@ fn layer_violations(root: &Path, layers: &[&str]) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "some crates still have cycles"]
 fn no_crate_has_an_import_cycle() {
     let mut found = Vec::new();
     for (name, root) in crate_roots() {
