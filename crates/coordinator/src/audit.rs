@@ -1,8 +1,8 @@
 //! Checks that the coordinator's rows are consistent, by recomputing their counts and indexes. O(n log n).
 //!
 //! In a state that passes, every row decodes, the index rows match their objects, and all counts are correct.
-//! Code that reads rows relies on this. The history is not checked, because nothing relies on its rows: a change
-//! that cannot be decoded yields no resource.
+//! Code that reads rows relies on this. The history is not checked, because nothing relies on its rows: a
+//! change that cannot be decoded yields no resource.
 
 use quorate_state::{Inconsistency, Keyspace, Metadata, TableTag};
 

@@ -77,7 +77,6 @@ pub enum CoordinatorCommand {
 
 impl CoordinatorCommand {
     /// The feature level that the command needs.
-    #[must_use]
     pub fn feature_level(&self) -> u32 {
         match self {
             Self::Work(_)
@@ -138,7 +137,6 @@ pub struct CreateCollection {
 
 impl CreateCollection {
     /// A collection with defaults for all but its name and schema.
-    #[must_use]
     pub fn new(name: impl Into<String>, schema: Schema) -> Self {
         Self {
             database: String::new(),

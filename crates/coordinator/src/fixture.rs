@@ -1,5 +1,6 @@
 //! Test helpers: constructors for commands, and a state that applies them.
 
+use quorate_state::feature::{self, FEATURE_LEVEL_FIRST};
 use quorate_types::LogTime;
 
 use crate::catalog::schema::{DataType, Field, Schema};
@@ -84,13 +85,23 @@ impl Log {
 pub(crate) type Case<'a> = (&'a str, Vec<Command>, Command, &'a str);
 
 pub(crate) fn check(cases: Vec<Case<'_>>) {
-    check_from(&Log::new(), cases);
+    check_at(FEATURE_LEVEL_FIRST, cases);
 }
 
-/// Runs each case on a copy of `start`. The expected text is a rejection's message or a reply's debug output.
-pub(crate) fn check_from(start: &Log, cases: Vec<Case<'_>>) {
+/// Like [`check`], at a feature level that has assignments.
+pub(crate) fn check_with_assignments(cases: Vec<Case<'_>>) {
+    check_at(feature::WORK, cases);
+}
+
+/// Runs each case on a new state at a feature level. The expected text is a rejection's message or a reply's
+/// debug output.
+fn check_at(level: u32, cases: Vec<Case<'_>>) {
     for (name, before, command, want) in cases {
-        let mut log = start.clone();
+        let mut log = if level > FEATURE_LEVEL_FIRST {
+            Log::at_level(level)
+        } else {
+            Log::new()
+        };
         for command in &before {
             log.apply(command)
                 .unwrap_or_else(|rejection| panic!("{name}: {rejection}"));

@@ -1,7 +1,7 @@
-//! The leases of worker sessions. etcd's leases have their own table, in [`crate::user`].
+//! The leases of worker sessions. etcd's leases have their own table, in `quorate-kv`.
 //!
 //! Only the TTL is stored. The leader tracks the remaining time in memory, and renewals never enter the log.
-//! When a lease runs out, the leader proposes the command that [`expire`] applies.
+//! When a lease runs out, the leader proposes its expiry.
 
 use quorate_format::v1;
 use quorate_state::{Rows, Table, TableTag, stored_row};

@@ -1,5 +1,5 @@
-//! The replicated state of the coordinator: the catalog, sessions, ids, timestamps, segments, indexes, loading,
-//! assignments and elected roles. The crate uses no clock, randomness, threads, files or network.
+//! The replicated state of the coordinator: the catalog, sessions, ids, timestamps, segments, indexes,
+//! loading, assignments and elected roles. The crate uses no clock, randomness, threads, files or network.
 //!
 //! From the lowest to the highest, where a module imports only from those before it:
 //! - `catalog`, `session`, `lease`, `timestamp` and `role` hold rows that depend on no other domain.

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use quorate_format::v1;
 use quorate_state::{FixedKey, stored_as_u64};
 
 macro_rules! object_id {
@@ -79,3 +80,21 @@ object_id!(
     /// The id of an index on a collection's field.
     IndexId
 );
+
+/// Lets these ids be the values of name index rows.
+macro_rules! id_rows {
+    ($($id:ident),+) => {$(
+        impl<K> quorate_state::Value<K> for $id {
+            fn encode(&self) -> Vec<u8> {
+                prost::Message::encode_to_vec(&v1::IdRow { id: self.0 })
+            }
+
+            fn decode(_: K, bytes: &[u8]) -> Option<Self> {
+                let row: v1::IdRow = prost::Message::decode(bytes).ok()?;
+                Some(Self(row.id))
+            }
+        }
+    )+};
+}
+
+id_rows!(DatabaseId, CollectionId, PartitionId, LeaseId);

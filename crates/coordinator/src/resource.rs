@@ -87,7 +87,6 @@ pub enum Resource {
 
 impl Resource {
     /// The kind of the object.
-    #[must_use]
     pub fn kind(&self) -> ResourceKind {
         match self {
             Self::Database(_) => ResourceKind::Database,

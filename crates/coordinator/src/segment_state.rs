@@ -22,7 +22,6 @@ codes! {
 impl SegmentState {
     /// Whether a segment may go from this state to `next`. A sealed segment with no rows left to write goes
     /// directly to flushed.
-    #[must_use]
     pub fn may_become(self, next: Self) -> bool {
         match next {
             Self::Growing => false,
@@ -34,7 +33,6 @@ impl SegmentState {
     }
 
     /// Whether some of the segment's rows may still exist only in its channel.
-    #[must_use]
     pub fn is_open(self) -> bool {
         matches!(self, Self::Growing | Self::Sealed | Self::Flushing)
     }

@@ -3,13 +3,13 @@
 //! At most one session of each kind and name is live, and opening a session replaces the worker's live one.
 //! Every new session has a larger epoch, so a receiver that remembers the largest epoch it has seen can
 //! reject requests from any predecessor. Renewals never enter the log, because the leader keeps the lease
-//! timers. [`crate::work`] tracks assignments.
+//! timers. `work` tracks assignments.
 
 use std::collections::BTreeMap;
 
 use quorate_format::v1;
 use quorate_state::{
-    Page, PageRequest, Rows, ScopedName, Table, TableTag, Value, code_key, codes, stored_row, stored_struct,
+    Page, PageRequest, Rows, ScopedName, Table, TableTag, code_key, codes, stored_row, stored_struct,
 };
 use quorate_types::{Epoch, LogTime};
 
@@ -67,7 +67,6 @@ pub struct Session {
 
 impl Session {
     /// The worker id under which it accepts assignments, or will once the feature level allows them.
-    #[must_use]
     pub fn worker_id(&self) -> WorkerId {
         self.work_as.unwrap_or(WorkerId(self.id.0))
     }
@@ -80,17 +79,6 @@ stored_row! {
 
 stored_struct! {
     Worker <=> v1::Worker { kind, name, address, zone, resource_group, capacity }
-}
-
-impl Value<ScopedName<WorkerKind>> for LeaseId {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::IdRow { id: self.0 })
-    }
-
-    fn decode(_: ScopedName<WorkerKind>, bytes: &[u8]) -> Option<Self> {
-        let row: v1::IdRow = prost::Message::decode(bytes).ok()?;
-        Some(Self(row.id))
-    }
 }
 
 /// Whether this session and epoch are current, and so not fenced.

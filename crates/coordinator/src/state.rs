@@ -24,7 +24,6 @@ pub struct CoordinatorState {
 
 impl CoordinatorState {
     /// The state before the first entry: the default database, feature level 1.
-    #[must_use]
     pub fn genesis() -> Self {
         let mut state = Self::default();
         state.change(database::create_default);

@@ -5,27 +5,23 @@
 //! range from memory, because there can be millions a second.
 
 use quorate_format::v1;
-use quorate_state::{Rows, Table, TableTag, Value};
+use quorate_state::{Rows, Table, TableTag, stored_row};
 
 pub(crate) const BOUND: Table<(), Bound> = Table::new(TableTag::TimestampBound);
 
 /// All allocated timestamps are before this millisecond.
-pub(crate) struct Bound(pub(crate) u64);
+pub(crate) struct Bound {
+    pub(crate) until_ms: u64,
+}
 
-impl Value<()> for Bound {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::TimestampBoundRow { until_ms: self.0 })
-    }
-
-    fn decode((): (), bytes: &[u8]) -> Option<Self> {
-        let row: v1::TimestampBoundRow = prost::Message::decode(bytes).ok()?;
-        Some(Self(row.until_ms))
-    }
+stored_row! {
+    Bound <=> v1::TimestampBoundRow { until_ms }
+    key () = () => [];
 }
 
 /// The first millisecond that is not reserved; 0 before the first reservation.
 pub(crate) fn bound_ms(rows: &impl Rows) -> u64 {
-    BOUND.get(rows, ()).map_or(0, |bound| bound.0)
+    BOUND.get(rows, ()).map_or(0, |bound| bound.until_ms)
 }
 
 /// Whether a row of this table is valid.

@@ -13,6 +13,7 @@ use crate::txn::{KvTxn, KvTxnReply};
 
 /// A proposed change to the etcd store.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvCommand {
     /// Runs an etcd transaction.
     Txn(KvTxn),
@@ -24,10 +25,7 @@ pub enum KvCommand {
         ttl_s: u64,
     },
     /// Revokes an etcd lease and deletes its keys.
-    RevokeLease {
-        /// The lease id.
-        lease: i64,
-    },
+    RevokeLease { lease: i64 },
     /// Ends the etcd leases that expired at the leader, and deletes the keys of each in a separate revision.
     ExpireLeases {
         /// Leases that have since ended or been granted again are skipped.
@@ -42,7 +40,6 @@ pub enum KvCommand {
     Auth(KvAuthChange),
     /// Raises or clears an alarm of the etcd API.
     SetAlarm {
-        /// The alarm.
         alarm: KvAlarm,
         /// True raises it, false clears it.
         active: bool,
@@ -51,22 +48,17 @@ pub enum KvCommand {
     AddPendingMember(NewMember),
     /// Changes the peer address of a member that has not started.
     MovePendingMember {
-        /// Its node id.
         node: NodeId,
         /// Its new peer address.
         peer_address: String,
     },
     /// Removes a pending member. Only the leader's membership task proposes this, so that it cannot race with
     /// a join.
-    RemovePendingMember {
-        /// Its node id.
-        node: NodeId,
-    },
+    RemovePendingMember { node: NodeId },
 }
 
 impl KvCommand {
     /// The permission that the command needs; `None` for an internal command.
-    #[must_use]
     pub fn requirement(&self) -> Option<KvRequirement<'_>> {
         match self {
             Self::Txn(txn) => Some(KvRequirement::Txn(txn)),
@@ -80,7 +72,6 @@ impl KvCommand {
     }
 
     /// Whether the command can grow the store, by putting a key or granting a lease.
-    #[must_use]
     pub fn grows_store(&self) -> bool {
         match self {
             Self::Txn(txn) => txn.puts(),
@@ -90,7 +81,6 @@ impl KvCommand {
     }
 
     /// Whether the time to apply the command can grow with the size of the store.
-    #[must_use]
     pub fn is_bulk(&self) -> bool {
         match self {
             Self::Txn(txn) => txn.scans(),
@@ -101,7 +91,6 @@ impl KvCommand {
     }
 
     /// The feature level that the command needs.
-    #[must_use]
     pub fn feature_level(&self) -> u32 {
         match self {
             Self::Txn(_) | Self::Compact { .. } => feature::KV,

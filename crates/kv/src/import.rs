@@ -27,7 +27,6 @@ pub struct KvImport {
 
 impl KvImport {
     /// Starts a state that is compacted at `compacted`, or not at all if that is 0.
-    #[must_use]
     pub fn new(compacted: Revision) -> Self {
         Self {
             revision: compacted.max(Revision(1)),
@@ -83,7 +82,6 @@ impl KvImport {
     }
 
     /// The number of keys after the changes so far.
-    #[must_use]
     pub fn keys(&self) -> u64 {
         self.rows.len() as u64
     }
@@ -129,7 +127,6 @@ impl KvImport {
     }
 
     /// Builds the store.
-    #[must_use]
     pub fn finish(mut self) -> KvStore {
         // A watcher catches up by reading the history to its end, so that must be the current revision.
         let end = self.history.last().map_or(Revision(1), |set| set.revision);

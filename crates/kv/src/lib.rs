@@ -1,5 +1,5 @@
-//! The replicated state behind etcd's API: keys with their versions, leases, users and roles, alarms and pending
-//! members. The crate uses no clock, randomness, threads, files or network.
+//! The replicated state behind etcd's API: keys with their versions, leases, users and roles, alarms and
+//! pending members. The crate uses no clock, randomness, threads, files or network.
 //!
 //! - `txn` and `command` define the requests and their results, and `stored` their stored form.
 //! - `store` keeps the keys, their versions and the leases, and `auth` the users and roles.

@@ -34,7 +34,6 @@ pub struct PendingMember {
 
 impl NewMember {
     /// Whether `member` has the required name and address.
-    #[must_use]
     pub fn matches(&self, member: &Member) -> bool {
         (self.name.is_empty() || self.name == member.name.as_str())
             && (self.peer_address.is_empty() || self.peer_address == member.peer_address)
@@ -48,7 +47,6 @@ stored_struct! {
 impl PendingMember {
     /// Whether `member` is this pending member after it has started. Without authentication, it may have
     /// joined under another id just before it was added.
-    #[must_use]
     pub fn started_as(&self, member: &Member) -> bool {
         member.node == self.node || self.new.matches(member)
     }

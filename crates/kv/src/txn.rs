@@ -28,8 +28,7 @@ pub struct KvTxn {
 }
 
 impl KvTxn {
-    /// Whether neither branch writes, so that [`crate::Image::kv_read_txn`] can serve it without the log.
-    #[must_use]
+    /// Whether neither branch writes, so that [`read_txn`](crate::read_txn) can serve it without the log.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
             KvOp::Range(_) => true,
@@ -39,7 +38,6 @@ impl KvTxn {
     }
 
     /// Whether the result can contain rows, from a range or as previous values.
-    #[must_use]
     pub fn returns_rows(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             KvOp::Range(_) => true,
@@ -136,10 +134,9 @@ pub enum KvTarget {
 
 /// A write of one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct KvPut {
-    /// The key.
     pub key: Bytes,
-    /// The value.
     pub value: Bytes,
     /// The lease to attach the key to; 0 means none.
     pub lease: i64,
@@ -204,7 +201,7 @@ pub struct KvTxnReply {
     pub revision: Revision,
     /// The result of the outermost transaction.
     pub result: KvTxnResult,
-    /// Ranges and previous values are incomplete; [`crate::Image::complete`] fills them in.
+    /// Ranges and previous values are incomplete; [`rebuild_rows`](crate::rebuild_rows) fills them in.
     pub rows_omitted: bool,
 }
 

@@ -44,7 +44,6 @@ pub enum Command {
 
 impl Command {
     /// The command for the etcd store, whether or not it is on behalf of a user.
-    #[must_use]
     pub fn as_kv(&self) -> Option<&KvCommand> {
         match self {
             Self::Kv(command) => Some(command),

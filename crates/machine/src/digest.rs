@@ -5,7 +5,7 @@
 //! history floor. The digest of a collection of items is the wrapping sum of their xxh3-128 hashes, so one
 //! item can be added or removed on its own. The digest detects divergence and corruption, but not tampering.
 
-use quorate_state::{DigestInput, feature};
+use quorate_state::{DigestInput, History, Keyspace, Metadata, RowStorage, feature};
 
 use crate::state::State;
 
@@ -14,15 +14,7 @@ use crate::state::State;
 /// Feature levels above [`feature::WORK`] are ignored. Raising them changes no rows, and a newer build raises
 /// them as soon as it restores a backup, which must not change this digest.
 pub(crate) fn content(state: &State) -> u128 {
-    let meta = &state.metadata().rows;
-    let input = DigestInput::new(b'd', 128)
-        .number(u64::from(meta.tag().number()))
-        .number(meta.revision().0)
-        .wide(meta.digest())
-        .number(meta.history().floor().0)
-        .number(meta.history().changes() as u64)
-        .number(state.metadata().counters.last_id)
-        .number(state.metadata().counters.last_epoch)
+    let input = with_rows(DigestInput::new(b'd', 128), state.metadata())
         .number(u64::from(
             state.metadata().counters.feature_level.min(feature::WORK),
         ))
@@ -32,15 +24,7 @@ pub(crate) fn content(state: &State) -> u128 {
 
 /// The whole state.
 pub(crate) fn state(state: &State) -> u128 {
-    let meta = &state.metadata().rows;
-    let input = DigestInput::new(b's', 160)
-        .number(u64::from(meta.tag().number()))
-        .number(meta.revision().0)
-        .wide(meta.digest())
-        .number(meta.history().floor().0)
-        .number(meta.history().changes() as u64)
-        .number(state.metadata().counters.last_id)
-        .number(state.metadata().counters.last_epoch)
+    let input = with_rows(DigestInput::new(b's', 160), state.metadata())
         .number(u64::from(state.metadata().counters.feature_level))
         .number(state.metadata().log_time.0)
         .number(u64::from(state.position.is_some()))
@@ -49,32 +33,35 @@ pub(crate) fn state(state: &State) -> u128 {
     with_kv(input, state).digest()
 }
 
-/// Adds the etcd keys, leases and users, each only if the feature level includes it.
-fn with_kv(input: DigestInput, state: &State) -> DigestInput {
-    if state.metadata().counters.feature_level < feature::KV {
-        return input;
-    }
-    let rows = state.kv.rows();
-    let keys = input
+/// Adds the rows of the metadata, and the counters that allocate ids and epochs.
+fn with_rows(input: DigestInput, metadata: &Metadata) -> DigestInput {
+    with_history(with_keyspace(input, &metadata.rows), metadata.rows.history())
+        .number(metadata.counters.last_id)
+        .number(metadata.counters.last_epoch)
+}
+
+fn with_keyspace<S: RowStorage>(input: DigestInput, rows: &Keyspace<S>) -> DigestInput {
+    input
         .number(u64::from(rows.tag().number()))
         .number(rows.revision().0)
         .wide(rows.digest())
-        .number(rows.history().floor().0)
-        .number(rows.history().changes() as u64);
-    if state.metadata().counters.feature_level < feature::KV_LEASES {
-        return keys;
+}
+
+fn with_history(input: DigestInput, history: &History) -> DigestInput {
+    input.number(history.floor().0).number(history.changes() as u64)
+}
+
+/// Adds the etcd keys, leases and users, each only if the feature level includes it.
+fn with_kv(mut input: DigestInput, state: &State) -> DigestInput {
+    let (kv, level) = (&state.kv, state.coordinator.feature_level());
+    if level >= feature::KV {
+        input = with_history(with_keyspace(input, kv.rows()), kv.rows().history());
     }
-    let leases = state.kv.leases();
-    let leases = keys
-        .number(u64::from(leases.tag().number()))
-        .number(leases.revision().0)
-        .wide(leases.digest());
-    if state.metadata().counters.feature_level < feature::KV_AUTH {
-        return leases;
+    if level >= feature::KV_LEASES {
+        input = with_keyspace(input, kv.leases());
     }
-    let auth = state.kv.auth_rows();
-    leases
-        .number(u64::from(auth.tag().number()))
-        .number(auth.revision().0)
-        .wide(auth.digest())
+    if level >= feature::KV_AUTH {
+        input = with_keyspace(input, kv.auth_rows());
+    }
+    input
 }

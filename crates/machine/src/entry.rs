@@ -22,7 +22,6 @@ pub(crate) struct Entry {
 impl Command {
     /// Encodes a log entry: the command, the proposer's clock and an optional request id. The proposer must
     /// check that the entry is not too large for the log.
-    #[must_use]
     pub fn encode(&self, stamp_ms: u64, request: Option<RequestId>) -> Bytes {
         envelope::seal(&v1::Entry {
             stamp_ms,
@@ -38,7 +37,6 @@ impl Command {
 
     /// Decodes what [`Self::encode`] wrote, except for the timestamp. Returns `None` if the bytes are invalid
     /// or this build cannot apply them. In the log, such an entry would stop the replica.
-    #[must_use]
     pub fn decode(entry: &[u8]) -> Option<(Self, Option<RequestId>)> {
         let entry = decode(Index(0), entry, FEATURE_LEVEL_MAX).ok()?;
         let raises_too_far =

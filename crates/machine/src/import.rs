@@ -16,7 +16,6 @@ use crate::machine::Machine;
 impl Image {
     /// The state of a new cluster with an imported etcd store. Its feature level is fixed, so that later
     /// releases build the same state from the same file.
-    #[must_use]
     pub fn imported(import: KvImport) -> Self {
         let level = feature::ETCD_OPERATIONS;
         let raise = Command::RaiseFeatureLevel { level }.encode(0, None);

@@ -2,9 +2,9 @@
 //!
 //! [`Machine::apply`] depends only on the state and the entry, so replicas that apply the same log have the
 //! same results, rows and digest. A [`Rejection`] is an ordinary result that rejects a command, while an
-//! [`ApplyError`] stops the replica. The crate uses no clock, randomness, threads, files or network. Time arrives
-//! as the timestamp of an entry, and randomness as a field of a command. When a timer expires, the leader
-//! proposes a command.
+//! [`ApplyError`] stops the replica. The crate uses no clock, randomness, threads, files or network. Time
+//! arrives as the timestamp of an entry, and randomness as a field of a command. When a timer expires, the
+//! leader proposes a command.
 //!
 //! The etcd store is in `quorate-kv`, and the coordinator's state in `quorate-coordinator`. Here:
 //! - `entry` decodes commands, and `dispatch` passes each to its part.

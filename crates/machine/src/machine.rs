@@ -51,10 +51,7 @@ pub struct DecodedEntry {
 }
 
 impl DecodedEntry {
-    /// Decodes the entry at `index`.
-    ///
-    /// # Errors
-    /// An [`ApplyError`] stops the replica: the entry cannot be read, or is of a later release.
+    /// Decodes the entry at `index`. Fails if the entry cannot be read, or comes from a later release.
     pub fn new(index: Index, entry: &[u8]) -> Result<Self, ApplyError> {
         let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
         Ok(Self { index, entry })
@@ -62,7 +59,6 @@ impl DecodedEntry {
 
     /// Whether the time to apply the entry can grow with the size of the state, and not only with the size of
     /// the entry.
-    #[must_use]
     pub fn is_bulk(&self) -> bool {
         self.entry.command.as_kv().is_some_and(KvCommand::is_bulk)
     }
@@ -88,7 +84,6 @@ impl Restorer {
 
 impl Machine {
     /// The state before the first entry: the default database, feature level 1.
-    #[must_use]
     pub fn genesis() -> Self {
         let state = State {
             coordinator: CoordinatorState::genesis(),
@@ -97,10 +92,8 @@ impl Machine {
         Self { state }
     }
 
-    /// Applies the command of the committed entry at `index`.
-    ///
-    /// # Errors
-    /// An [`ApplyError`] stops the replica: the entry is not the next one, cannot be read, or is of a later release.
+    /// Applies the command of the committed entry at `index`. Fails if the entry is not the next one, cannot
+    /// be read, or comes from a later release.
     pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         self.apply_decoded(DecodedEntry::new(index, entry)?)
@@ -122,10 +115,7 @@ impl Machine {
     }
 
     /// Advances the log position past an entry without a command, such as a membership change or a blank
-    /// entry.
-    ///
-    /// # Errors
-    /// An [`ApplyError`] stops the replica: the entry is not the next one.
+    /// entry. Fails if the entry is not the next one.
     pub fn skip(&mut self, index: Index) -> Result<(), ApplyError> {
         self.check_next(index)?;
         self.state.position = Some(index);
@@ -133,7 +123,6 @@ impl Machine {
     }
 
     /// Whether compacted history of etcd's keys is still in memory; see [`Self::free_compacted`].
-    #[must_use]
     pub fn has_compacted(&self) -> bool {
         self.state.kv.has_compacted()
     }
@@ -146,27 +135,22 @@ impl Machine {
     }
 
     /// An image of the current state, for readers and watchers. O(1).
-    #[must_use]
     pub fn image(&self) -> Image {
         Image::new(self.state.clone())
     }
 
     /// Revision of the metadata.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.state.metadata().rows.revision()
     }
 
     /// See [`Image::digest`].
-    #[must_use]
     pub fn digest(&self) -> u128 {
         digest::state(&self.state)
     }
 
-    /// Restores a machine from the records of [`Image::snapshot_records`], and audits its rows.
-    ///
-    /// # Errors
-    /// [`RestoreError`] says whether the source failed or what is wrong with which record. Nothing is partly restored.
+    /// Restores a machine from the records of [`Image::snapshot_records`], and audits its rows. Nothing is
+    /// partly restored.
     pub fn restore<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
         let state = read(records, Trust::Untrusted)?;
         Ok(Self { state })
@@ -174,9 +158,6 @@ impl Machine {
 
     /// Like [`Machine::restore`], for records that a replica of this cluster wrote. Their digest proves that
     /// this is the writer's state, so the audit is skipped, which halves the startup time.
-    ///
-    /// # Errors
-    /// As [`Machine::restore`], except for inconsistent rows.
     pub fn restore_own<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
         let state = read(records, Trust::Trusted)?;
         Ok(Self { state })

@@ -1,8 +1,8 @@
 //! Rejections: the deterministic errors that every replica returns for a command.
 //!
-//! A rejection says what is wrong and what to do. It consists of codes, names and numbers, because it is cached
-//! for retries and is therefore replicated state. Two releases may word it differently, but must decide and
-//! store it identically.
+//! A rejection says what is wrong and what to do. It consists of codes, names and numbers, because it is
+//! cached for retries and is therefore replicated state. Two releases may word it differently, but must
+//! decide and store it identically.
 
 use quorate_coordinator::CoordinatorRejection;
 use quorate_kv::{KvAuthRule, KvRejection};
@@ -46,7 +46,6 @@ pub enum Rejection {
 
 impl Rejection {
     /// The code that Milvus uses for this meaning; 0 when it has none.
-    #[must_use]
     pub fn milvus_code(&self) -> u32 {
         match self {
             Self::Coordinator(rejection) => rejection.milvus_code(),

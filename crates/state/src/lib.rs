@@ -1,8 +1,8 @@
 //! The primitives that Quorate's replicated state is built from, for both the etcd store and the coordinator.
 //!
 //! A [`Keyspace`] holds rows with their history and digest. A [`Table`] gives some of its rows a type, and a
-//! [`Txn`] buffers the writes of one command. The `stored_*` macros convert types to and from their stored form.
-//! The crate uses no clock, randomness, threads, files or network.
+//! [`Txn`] buffers the writes of one command. The `stored_*` macros convert types to and from their stored
+//! form. The crate uses no clock, randomness, threads, files or network.
 
 #[macro_use]
 mod coded_enum;
@@ -25,6 +25,9 @@ pub use keyspace::packed::Packed;
 pub use keyspace::row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, Write, row_digest};
 pub use keyspace::storage::{Put, RowStorage, ScannedKey, SharedRows};
 pub use page::{Page, PageRequest};
-pub use parameter::{InvalidParameter, ParameterRule, REJECTED_NAME_BYTES_MAX, ShapeRule, truncated};
+pub use parameter::{
+    InvalidParameter, ParameterRule, REJECTED_NAME_BYTES_MAX, ShapeRule, check_count, check_length,
+    check_range, truncated,
+};
 pub use table::{DECODES, FixedKey, Key, ScopedName, Table, TableTag, Value};
 pub use txn::{Counters, Metadata, Rows, Txn};

@@ -7,7 +7,7 @@
 use quorate_types::limits::{NAME_BYTES_MAX, PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX, PAGE_SCANNED_MAX};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::parameter::{InvalidParameter, ParameterRule, ShapeRule};
+use crate::parameter::{InvalidParameter, ShapeRule, check_range};
 use crate::table::{Key, Table, Value};
 use crate::txn::Rows;
 
@@ -107,13 +107,7 @@ impl PageRequest {
             0 => PAGE_ROWS_DEFAULT,
             rows => rows,
         };
-        if rows > PAGE_ROWS_MAX {
-            let rule = ParameterRule::Range {
-                min: 0,
-                max: PAGE_ROWS_MAX.into(),
-            };
-            return Err(InvalidParameter::new("page.rows", rule));
-        }
+        check_range("page.rows", rows.into(), 0, PAGE_ROWS_MAX.into())?;
         Ok(rows as usize)
     }
 }

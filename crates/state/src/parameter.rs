@@ -93,6 +93,41 @@ impl InvalidParameter {
     }
 }
 
+/// Checks the number of entries of a list or map.
+pub fn check_count(parameter: &str, count: usize, max: usize) -> Result<(), InvalidParameter> {
+    require(
+        count <= max,
+        parameter,
+        ParameterRule::TooMany { max: max as u64 },
+    )
+}
+
+/// Checks the length of a string, in bytes.
+pub fn check_length(parameter: &str, bytes: usize, max: usize) -> Result<(), InvalidParameter> {
+    require(
+        bytes <= max,
+        parameter,
+        ParameterRule::TooLong { max: max as u64 },
+    )
+}
+
+/// Checks that a number is from `min` to `max`.
+pub fn check_range(parameter: &str, number: u64, min: u64, max: u64) -> Result<(), InvalidParameter> {
+    require(
+        (min..=max).contains(&number),
+        parameter,
+        ParameterRule::Range { min, max },
+    )
+}
+
+fn require(is_valid: bool, parameter: &str, rule: ParameterRule) -> Result<(), InvalidParameter> {
+    if is_valid {
+        Ok(())
+    } else {
+        Err(InvalidParameter::new(parameter, rule))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

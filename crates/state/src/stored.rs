@@ -133,9 +133,10 @@ macro_rules! stored_row {
     )+};
 }
 
-/// An enum stored as a `oneof`, with one line for each variant: `Variant { a, b } <=> Stored(Message { a, x: b });`.
-/// The right side serves as both expression and pattern. For a variant without data it is only the name.
-/// The lines for a nested enum follow in `in Variant(Nested) { .. }`, and hand-written match arms in `to_stored { .. } from_stored { .. }`.
+/// An enum stored as a `oneof`, with one line for each variant: `Variant { a, b } <=> Stored(Message { a, x:
+/// b });`. The right side serves as both expression and pattern. For a variant without data it is only the
+/// name. The lines for a nested enum follow in `in Variant(Nested) { .. }`, and hand-written match arms in
+/// `to_stored { .. } from_stored { .. }`.
 #[macro_export]
 macro_rules! stored_enum {
     (
@@ -260,6 +261,18 @@ macro_rules! stored_with {
             }
         }
     )+};
+}
+
+/// Enums without data that are stored as their discriminants: `Type { Variant, .. }`.
+#[macro_export]
+macro_rules! stored_numbers {
+    ($($type:ident { $($variant:ident),+ })+) => {
+        $crate::stored_with! {$(
+            $type => u32, concat!("a value of ", stringify!($type)),
+                |value| match value { $($type::$variant => $type::$variant as u32),+ },
+                |stored| [$($type::$variant),+].into_iter().find(|value| *value as u32 == stored);
+        )+}
+    };
 }
 
 stored_with! {

@@ -38,26 +38,21 @@ codes! {
 
 /// A collection.
 #[derive(Debug, Clone, PartialEq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Collection {
-    /// The collection id.
     pub id: CollectionId,
     /// The database it is in.
     pub database_id: DatabaseId,
     /// The name, which is unique among the collections and aliases of its database.
     pub name: String,
-    /// A free-form description.
     pub description: String,
-    /// The schema.
     pub schema: Schema,
     /// The shards, in index order.
     pub shards: Vec<Shard>,
     /// The default consistency level of searches.
     pub consistency_level: ConsistencyLevel,
-    /// User-defined properties.
     pub properties: Properties,
-    /// Log time of its creation.
     pub created_at: LogTime,
-    /// The number of partitions.
     pub partitions: u32,
     /// The aliases that point at it, sorted.
     pub aliases: Vec<String>,
@@ -124,6 +119,13 @@ pub(crate) fn next_after(rows: &impl Rows, id: CollectionId) -> Option<Collectio
 
 pub(crate) fn exists(rows: &impl Rows, id: CollectionId) -> bool {
     COLLECTIONS.has(rows, id)
+}
+
+/// Checks that the collection exists. The segments of a dropped collection may still have rows.
+pub(crate) fn check_exists(rows: &impl Rows, id: CollectionId) -> Result<(), Rejection> {
+    exists(rows, id)
+        .then_some(())
+        .ok_or(Rejection::CollectionIdNotFound { id })
 }
 
 pub(crate) fn by_id(rows: &impl Rows, id: CollectionId) -> Option<Collection> {

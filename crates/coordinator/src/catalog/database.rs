@@ -18,14 +18,13 @@ pub const DEFAULT_DATABASE: &str = "default";
 
 /// A database.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Database {
     /// The database id. That of the default database is 1.
     pub id: DatabaseId,
     /// The name, which is unique in the cluster.
     pub name: String,
-    /// User-defined properties.
     pub properties: Properties,
-    /// Log time of its creation.
     pub created_at: LogTime,
 }
 

@@ -20,14 +20,13 @@ pub const DEFAULT_PARTITION: &str = "_default";
 
 /// A partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Partition {
-    /// The partition id.
     pub id: PartitionId,
     /// The collection that it belongs to.
     pub collection_id: CollectionId,
     /// The name, which is unique in the collection.
     pub name: String,
-    /// Log time of its creation.
     pub created_at: LogTime,
 }
 

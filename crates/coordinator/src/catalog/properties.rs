@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_state::{ParameterRule, ShapeRule};
+use quorate_state::{ShapeRule, check_count, check_length};
 use quorate_types::limits::{
     DESCRIPTION_BYTES_MAX, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX, PROPERTY_VALUE_BYTES_MAX,
 };
@@ -22,25 +22,17 @@ const PARTITION_KEY_ISOLATION: &str = "partitionkey.isolation";
 
 /// Validates the properties of any object.
 pub(crate) fn check(parameter: &str, properties: &Properties) -> Result<(), Rejection> {
-    if properties.len() > PROPERTIES_MAX {
-        let max = PROPERTIES_MAX as u64;
-        return Err(Rejection::parameter(parameter, ParameterRule::TooMany { max }));
-    }
+    check_count(parameter, properties.len(), PROPERTIES_MAX)?;
     for (key, value) in properties {
         if key.is_empty() {
             return Err(Rejection::shape(parameter, ShapeRule::Empty));
         }
-        if key.len() > PROPERTY_KEY_BYTES_MAX {
-            let max = PROPERTY_KEY_BYTES_MAX as u64;
-            return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
-        }
-        if value.len() > PROPERTY_VALUE_BYTES_MAX {
-            let max = PROPERTY_VALUE_BYTES_MAX as u64;
-            return Err(Rejection::parameter(
-                format!("{parameter}.{key}"),
-                ParameterRule::TooLong { max },
-            ));
-        }
+        check_length(parameter, key.len(), PROPERTY_KEY_BYTES_MAX)?;
+        check_length(
+            &format!("{parameter}.{key}"),
+            value.len(),
+            PROPERTY_VALUE_BYTES_MAX,
+        )?;
         let broken = if key == TTL_SECONDS {
             (!is_ttl(value)).then_some(ShapeRule::Integer)
         } else if BOOLEANS.contains(&key.as_str()) {
@@ -94,10 +86,7 @@ pub(crate) fn merge(
 }
 
 pub(crate) fn check_description(parameter: &str, description: &str) -> Result<(), Rejection> {
-    if description.len() > DESCRIPTION_BYTES_MAX {
-        let max = DESCRIPTION_BYTES_MAX as u64;
-        return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
-    }
+    check_length(parameter, description.len(), DESCRIPTION_BYTES_MAX)?;
     Ok(())
 }
 

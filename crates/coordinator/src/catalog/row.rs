@@ -52,27 +52,6 @@ impl Value<()> for ChannelUse {
     }
 }
 
-/// The value of a name index row, which is an id.
-macro_rules! id_row {
-    ($key:ty => $id:ident) => {
-        impl Value<$key> for $id {
-            fn encode(&self) -> Vec<u8> {
-                v1::IdRow { id: self.0 }.encode_to_vec()
-            }
-
-            fn decode(_: $key, bytes: &[u8]) -> Option<Self> {
-                Some(Self(v1::IdRow::decode(bytes).ok()?.id))
-            }
-        }
-    };
-}
-
-id_row!(String => DatabaseId);
-
-id_row!(ScopedName<DatabaseId> => CollectionId);
-
-id_row!(ScopedName<CollectionId> => PartitionId);
-
 stored_struct! {
     Shard <=> v1::Shard { virtual_channel, physical_channel }
     Schema <=> v1::Schema { fields, dynamic_fields }

@@ -46,13 +46,11 @@ codes! {
 
 impl DataType {
     /// Whether it is a vector of any kind.
-    #[must_use]
     pub fn is_vector(self) -> bool {
         self.number() >= Self::BinaryVector.number()
     }
 
     /// Whether it can be the element type of an array.
-    #[must_use]
     pub fn is_element(self) -> bool {
         self.number() <= Self::VarChar.number()
     }
@@ -72,14 +70,13 @@ pub enum DefaultValue {
 
 /// A field of a schema.
 #[derive(Debug, Clone, PartialEq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Field {
     /// Assigned by the state machine, from 100 upwards in schema order; 0 in a command.
     pub id: u64,
     /// The name, which is unique in the schema.
     pub name: String,
-    /// A free-form description.
     pub description: String,
-    /// The type.
     pub data_type: DataType,
     /// The element type of an array.
     pub element_type: Option<DataType>,
@@ -99,13 +96,11 @@ pub struct Field {
     pub max_length: u32,
     /// The maximum number of elements of an array; otherwise 0.
     pub max_capacity: u32,
-    /// User-defined properties.
     pub properties: Properties,
 }
 
 impl Field {
     /// A field with a name and a type, and nothing else set.
-    #[must_use]
     pub fn new(name: impl Into<String>, data_type: DataType) -> Self {
         Self {
             id: 0,
@@ -137,7 +132,6 @@ pub struct Schema {
 
 impl Schema {
     /// Whether a field is the partition key.
-    #[must_use]
     pub fn has_partition_key(&self) -> bool {
         self.fields.iter().any(|field| field.partition_key)
     }

@@ -4,7 +4,7 @@
 //! Reserved rows may arrive until the reservation expires, and the segment cannot be flushed before then.
 //! Nothing checks that they do arrive.
 
-use quorate_state::ParameterRule;
+use quorate_state::{check_count, check_range};
 use quorate_types::LogTime;
 use quorate_types::limits::{
     ASSIGNMENT_MS, ASSIGNMENTS_PER_REQUEST_MAX, ROWS_PER_ASSIGNMENT_MAX, SEGMENT_BYTES_MAX, SEGMENT_ROWS_MAX,
@@ -25,14 +25,9 @@ const VARIABLE_BYTES: u64 = 256;
 
 /// Reserves space for each request whose partition and shard exist.
 pub(crate) fn assign(txn: &mut Txn<'_>, wanted: &[WantedRows]) -> Result<DataReply, Rejection> {
-    if wanted.len() > ASSIGNMENTS_PER_REQUEST_MAX {
-        let max = ASSIGNMENTS_PER_REQUEST_MAX as u64;
-        return Err(Rejection::parameter("wanted", ParameterRule::TooMany { max }));
-    }
-    let (min, max) = (1, ROWS_PER_ASSIGNMENT_MAX);
-    if wanted.iter().any(|wanted| !(min..=max).contains(&wanted.rows)) {
-        let rule = ParameterRule::Range { min, max };
-        return Err(Rejection::parameter("wanted.rows", rule));
+    check_count("wanted", wanted.len(), ASSIGNMENTS_PER_REQUEST_MAX)?;
+    for wanted in wanted {
+        check_range("wanted.rows", wanted.rows, 1, ROWS_PER_ASSIGNMENT_MAX)?;
     }
     let until = LogTime(txn.log_time.0.saturating_add(ASSIGNMENT_MS));
     let mut rows = Vec::with_capacity(wanted.len());

@@ -1,4 +1,4 @@
-//! Audits the segment tables, by recomputing from the segments every row that [`super::board`] derives.
+//! Audits the segment tables, by recomputing from the segments every row that [`super::derived`] derives.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_format::v1;
-use quorate_state::{ParameterRule, ShapeRule, codes, stored_with};
+use quorate_state::{ShapeRule, check_count, codes, stored_with};
 use quorate_types::limits::{BINLOG_FIELDS_MAX, BINLOGS_PER_SAVE_MAX};
 
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -44,7 +44,6 @@ pub struct BinlogFile {
 
 impl Binlog {
     /// The total size of the files.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         let files = self.files.iter();
         files.fold(0, |sum, file| sum.saturating_add(file.bytes))
@@ -81,13 +80,7 @@ stored_with! {
 
 /// Validates binlogs without reading the state.
 pub(crate) fn check(parameter: &str, logs: &[Binlog]) -> Result<(), Rejection> {
-    let too_many = |parameter: String, max: usize| {
-        let max = max as u64;
-        Err(Rejection::parameter(parameter, ParameterRule::TooMany { max }))
-    };
-    if logs.len() > BINLOGS_PER_SAVE_MAX {
-        return too_many(parameter.to_owned(), BINLOGS_PER_SAVE_MAX);
-    }
+    check_count(parameter, logs.len(), BINLOGS_PER_SAVE_MAX)?;
     let ids: BTreeSet<_> = logs.iter().map(|log| log.id).collect();
     if ids.len() < logs.len() {
         return Err(Rejection::shape(parameter, ShapeRule::NamedTwice));
@@ -96,9 +89,7 @@ pub(crate) fn check(parameter: &str, logs: &[Binlog]) -> Result<(), Rejection> {
         if log.id == 0 {
             return Err(Rejection::shape(format!("{parameter}.id"), ShapeRule::Empty));
         }
-        if log.files.len() > BINLOG_FIELDS_MAX {
-            return too_many(format!("{parameter}.files"), BINLOG_FIELDS_MAX);
-        }
+        check_count(&format!("{parameter}.files"), log.files.len(), BINLOG_FIELDS_MAX)?;
     }
     Ok(())
 }

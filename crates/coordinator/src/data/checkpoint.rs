@@ -5,11 +5,10 @@
 
 use bytes::Bytes;
 use quorate_format::v1;
-use quorate_state::{ParameterRule, Rows, Table, TableTag, stored_row};
+use quorate_state::{Rows, Table, TableTag, check_count, check_length, stored_row};
 use quorate_types::limits::{CHANNELS_PER_REQUEST_MAX, MESSAGE_ID_BYTES_MAX};
 use quorate_types::{Epoch, LogTime};
 
-use super::checks::check_count;
 use super::command::{DataReply, MovedCheckpoint};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -43,11 +42,12 @@ pub(crate) fn update(
     channels: &[MovedCheckpoint],
 ) -> Result<DataReply, Rejection> {
     check_count("channels", channels.len(), CHANNELS_PER_REQUEST_MAX)?;
-    let mut ids = channels.iter().map(|moved| moved.message_id.len());
-    if ids.any(|bytes| bytes > MESSAGE_ID_BYTES_MAX) {
-        let max = MESSAGE_ID_BYTES_MAX as u64;
-        let rule = ParameterRule::TooLong { max };
-        return Err(Rejection::parameter("channels.message_id", rule));
+    for moved in channels {
+        check_length(
+            "channels.message_id",
+            moved.message_id.len(),
+            MESSAGE_ID_BYTES_MAX,
+        )?;
     }
     let worker = reporting_worker(txn, session, epoch)?;
     let mut stale = Vec::new();

@@ -9,6 +9,7 @@ use crate::segment_state::SegmentState;
 
 /// A change to segments or channel checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum DataCommand {
     /// Reserves space in segments for the rows of proxies.
     AssignSegment {
@@ -17,7 +18,6 @@ pub enum DataCommand {
     },
     /// Seals segments, so that data nodes flush them.
     Flush {
-        /// The collection.
         collection: CollectionId,
         /// The segments to seal. Empty means all growing ones.
         segments: Vec<SegmentId>,
@@ -35,7 +35,6 @@ pub enum DataCommand {
     UpdateChannelCheckpoint {
         /// The session of the worker that consumes the channels.
         session: LeaseId,
-        /// The session's epoch.
         epoch: Epoch,
         /// The new checkpoints. One that is not ahead of the stored one changes nothing.
         channels: Vec<MovedCheckpoint>,
@@ -44,7 +43,6 @@ pub enum DataCommand {
     CompleteCompaction(CompleteCompaction),
     /// Drops segments.
     DropSegments {
-        /// The collection.
         collection: CollectionId,
         /// The segments to drop.
         segments: Vec<SegmentId>,
@@ -66,12 +64,11 @@ pub struct WantedRows {
 
 /// The arguments of [`DataCommand::SaveBinlogPaths`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct SaveBinlogPaths {
     /// The session of the worker that consumes the channel.
     pub session: LeaseId,
-    /// The session's epoch.
     pub epoch: Epoch,
-    /// The collection.
     pub collection: CollectionId,
     /// The shard that all the segments belong to.
     pub shard: u32,

@@ -5,7 +5,7 @@
 //! cannot disagree. A scan of open segments never visits the flushed ones, of which there may be millions.
 
 use quorate_format::v1;
-use quorate_state::{FixedKey, Rows, Table, TableTag, Value};
+use quorate_state::{FixedKey, Rows, Table, TableTag, Value, stored_row};
 use quorate_types::LogTime;
 use quorate_types::limits::DROPPED_SEGMENT_MS;
 
@@ -66,23 +66,9 @@ impl DataSize {
     }
 }
 
-impl<K> Value<K> for DataSize {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::PartitionSizeRow {
-            segments: self.segments,
-            rows: self.rows,
-            bytes: self.bytes,
-        })
-    }
-
-    fn decode(_: K, bytes: &[u8]) -> Option<Self> {
-        let row: v1::PartitionSizeRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            segments: row.segments,
-            rows: row.rows,
-            bytes: row.bytes,
-        })
-    }
+stored_row! {
+    DataSize <=> v1::PartitionSizeRow { segments, rows, bytes }
+    key (CollectionId, PartitionId) = _ => [];
 }
 
 impl Value<(CollectionId, (PartitionId, u32))> for SegmentId {

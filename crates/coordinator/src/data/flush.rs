@@ -3,20 +3,21 @@
 //! A flush returns a segment id. Once no segment up to that id is open, all rows written before the flush are
 //! in files. One command seals a bounded number of segments, and a background job seals the rest.
 
+use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
-use super::checks::{check_count, check_exists};
 use super::command::DataReply;
 use super::derived;
 use super::segment::{self, Segment};
 use crate::catalog::collection;
+use crate::catalog::collection::check_exists;
 use crate::object_id::{CollectionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 use crate::work;
 use crate::work::item::Work;
-use crate::work::job::{self, Job, JobKind};
+use crate::work::job::{self, JobKind};
 
 /// The most segments that a flush of all collections seals at once in one collection. A collection with more
 /// gets its own background job.
@@ -61,14 +62,7 @@ pub(crate) fn flush(
 
 /// Starts a background job that seals the segments of all collections.
 pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
-    job::begin(
-        txn,
-        Job {
-            kind: JobKind::FlushAll,
-            collection: CollectionId(0),
-            part: 0,
-        },
-    );
+    job::begin(txn, JobKind::FlushAll, CollectionId(0), 0);
     DataReply::Flushing {
         until: SegmentId(txn.counters.last_id),
     }
@@ -78,16 +72,8 @@ pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
 fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
     let growing: Vec<_> = derived::growing_of(txn, collection).take(at_once + 1).collect();
     if growing.len() > at_once {
-        let part = txn.counters.last_id;
-        let kind = JobKind::SealSegments;
-        job::begin(
-            txn,
-            Job {
-                kind,
-                collection,
-                part,
-            },
-        );
+        let last_id = txn.counters.last_id;
+        job::begin(txn, JobKind::SealSegments, collection, last_id);
         return;
     }
     for segment in growing {

@@ -4,14 +4,14 @@
 //! one. Each reported row is in exactly one segment, and is counted once. No operation scans all segments:
 //! open, growing and dropped segments have indexes, and background jobs do bulk changes in steps.
 //!
-//! `segment` defines the state transitions, and `board` maintains the derived tables. `assign`, `flush`,
-//! `save`, `checkpoint`, `compact` and `drop` handle commands, and `read` serves reads.
+//! `segment` defines the state transitions, and `derived` maintains the derived tables. `assign`, `flush` and
+//! `checkpoint` handle the commands that affect no other domain, and `read` serves reads.
 
 pub(crate) mod assign;
 pub(crate) mod audit;
 pub(crate) mod binlog;
 pub(crate) mod checkpoint;
-pub(crate) mod checks;
+
 pub(crate) mod command;
 pub(crate) mod derived;
 pub(crate) mod event;

@@ -7,9 +7,9 @@ use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule, truncated};
 use quorate_types::LogTime;
 
 use super::checkpoint::{self, CHECKPOINTS, Checkpoint};
-use super::checks::check_exists;
 use super::derived::{self, DataSize, GROWING, SIZES, purge_cutoff};
 use super::segment::{self, SEGMENTS, Segment};
+use crate::catalog::collection::check_exists;
 use crate::catalog::collection::{self, Collection};
 use crate::catalog::partition;
 use crate::object_id::{CollectionId, PartitionId, SegmentId, WorkerId};

@@ -38,10 +38,9 @@ pub(crate) const SEGMENTS: Table<(CollectionId, SegmentId), Segment> = Table::ne
 
 /// A segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Segment {
-    /// The collection.
     pub collection: CollectionId,
-    /// The segment id.
     pub id: SegmentId,
     /// The partition of all its rows.
     pub partition: PartitionId,
@@ -55,7 +54,6 @@ pub struct Segment {
     pub bytes: u64,
     /// Rises whenever binlogs are added.
     pub version: u32,
-    /// Log time of its creation.
     pub created_at: LogTime,
     /// The log time at which it entered its state.
     pub since: LogTime,
@@ -75,7 +73,6 @@ pub struct Segment {
 
 impl Segment {
     /// An empty growing segment.
-    #[must_use]
     pub fn new(
         collection: CollectionId,
         partition: PartitionId,
@@ -104,14 +101,12 @@ impl Segment {
     }
 
     /// The number of deleted rows that are still in its files.
-    #[must_use]
     pub fn deleted_rows(&self) -> u64 {
         let deletes = self.binlogs.iter().filter(|log| log.kind == BinlogKind::Delete);
         deletes.fold(0, |sum, log| sum.saturating_add(log.rows))
     }
 
     /// Whether the segment is due to be sealed, because it is old, or is idle and large enough.
-    #[must_use]
     pub fn is_due(&self, now: LogTime) -> bool {
         let is_old = now.0 >= self.created_at.0.saturating_add(SEGMENT_AGE_MS_MAX);
         let is_idle = now.0 >= self.assigned_until.0.saturating_add(SEGMENT_IDLE_MS_MAX);

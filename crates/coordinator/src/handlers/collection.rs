@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use quorate_state::{ParameterRule, ShapeRule, truncated};
+use quorate_state::{ShapeRule, check_range, truncated};
 use quorate_types::limits::{
     COLLECTIONS_MAX, GENERAL_CAPACITY_MAX, PARTITIONS_PER_COLLECTION_MAX, PARTITIONS_WITH_KEY_DEFAULT,
     SHARDS_MAX,
@@ -34,14 +34,7 @@ impl Sizes {
     fn of(command: &CreateCollection) -> Result<Self, Rejection> {
         let in_range = |parameter: &str, number: u32, default: u32, max: u32| match number {
             0 => Ok(default),
-            number if number <= max => Ok(number),
-            _ => {
-                let max = max.into();
-                Err(Rejection::parameter(
-                    parameter,
-                    ParameterRule::Range { min: 1, max },
-                ))
-            }
+            _ => check_range(parameter, number.into(), 1, max.into()).map(|()| number),
         };
         let partitions = if command.schema.has_partition_key() {
             let max = PARTITIONS_PER_COLLECTION_MAX as u32;

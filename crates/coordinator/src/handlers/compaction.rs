@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate_state::ShapeRule;
+use quorate_state::{ShapeRule, check_count};
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::segment_event;
+use crate::catalog::collection::check_exists;
 use crate::catalog::partition;
-use crate::data::checks::{check_count, check_exists};
 use crate::data::command::{CompactedSegment, CompleteCompaction, DataReply};
 use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};

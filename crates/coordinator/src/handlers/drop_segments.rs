@@ -4,10 +4,11 @@
 //! whatever deletes the files needs to list them; Quorate does not delete files. The segments of a dropped
 //! collection or partition are dropped by a background job.
 
+use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::segment_event;
-use crate::data::checks::{check_count, check_exists};
+use crate::catalog::collection::check_exists;
 use crate::data::command::DataReply;
 use crate::data::derived::purge_cutoff;
 use crate::data::event::SegmentEvent;
@@ -17,7 +18,7 @@ use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
-use crate::work::job::{self, Job, JobKind};
+use crate::work::job::{self, JobKind};
 
 /// The maximum number of segments that one call of [`drop_next`] scans.
 const SCANNED_MAX: usize = 16;
@@ -63,14 +64,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Opti
         Some(partition) => (JobKind::DropPartitionSegments, partition.0),
         None => (JobKind::DropCollectionSegments, 0),
     };
-    job::begin(
-        txn,
-        Job {
-            kind,
-            collection,
-            part,
-        },
-    );
+    job::begin(txn, kind, collection, part);
 }
 
 /// Drops the next segment after `after`, in a collection or one of its partitions. Returns the id to continue

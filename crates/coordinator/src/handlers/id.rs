@@ -3,7 +3,7 @@
 //! They come from the same counter as the ids of databases, collections, partitions and leases, so no id is
 //! ever allocated twice. An allocation changes no revision and notifies no watcher.
 
-use quorate_state::ParameterRule;
+use quorate_state::check_range;
 use quorate_types::limits::IDS_PER_REQUEST_MAX;
 
 use crate::command::AllocId;
@@ -14,13 +14,7 @@ use crate::txn::Txn;
 /// Allocates consecutive ids.
 pub(crate) fn allocate(txn: &mut Txn<'_>, command: &AllocId) -> Result<Reply, Rejection> {
     let count = command.count;
-    if !(1..=IDS_PER_REQUEST_MAX).contains(&count) {
-        let rule = ParameterRule::Range {
-            min: 1,
-            max: IDS_PER_REQUEST_MAX,
-        };
-        return Err(Rejection::parameter("count", rule));
-    }
+    check_range("count", count, 1, IDS_PER_REQUEST_MAX)?;
     let first = txn.next_id();
     txn.counters.last_id = first
         .checked_add(count - 1)

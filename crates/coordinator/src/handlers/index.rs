@@ -3,7 +3,7 @@
 use quorate_state::truncated;
 
 use crate::catalog::{collection, name, properties};
-use crate::index::build::{self, begin};
+use crate::index::build::{self};
 use crate::index::command::{AlterIndex, CreateIndex, DropIndex, IndexReply};
 use crate::index::definition::{self, FieldIndex, INDEXES};
 use crate::index::rules::{self, MetricType};
@@ -12,7 +12,7 @@ use crate::rejection::CoordinatorRejection as Rejection;
 use crate::rejection::catalog::NameKind;
 use crate::rejection::index::{IndexConflict, IndexRule};
 use crate::txn::Txn;
-use crate::work::job::JobKind;
+use crate::work::job::{self, JobKind};
 
 impl FieldIndex {
     /// Whether the command would create this index. Alterable parameters are ignored, so that a retried
@@ -68,7 +68,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexRe
         created_at: txn.log_time,
     };
     INDEXES.put(txn, (index.collection, index.id), &index);
-    begin(txn, JobKind::BuildIndex, index.collection, index.id);
+    job::begin(txn, JobKind::BuildIndex, index.collection, index.id.0);
     Ok(IndexReply::Created { id: index.id })
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn alter(txn: &mut Txn<'_>, command: &AlterIndex) -> Result<IndexRepl
         (index.params, index.version) = (params, index.version.wrapping_add(1));
         INDEXES.put(txn, (index.collection, index.id), &index);
     }
-    begin(txn, JobKind::BuildIndex, index.collection, index.id);
+    job::begin(txn, JobKind::BuildIndex, index.collection, index.id.0);
     Ok(IndexReply::Altered)
 }
 
@@ -89,8 +89,8 @@ pub(crate) fn drop_index(txn: &mut Txn<'_>, command: &DropIndex) -> Result<Index
     let index = definition::named(txn, &collection, &command.name);
     if let Ok(index) = &index {
         INDEXES.delete(txn, (index.collection, index.id));
-        build::end(txn, index);
-        begin(txn, JobKind::RemoveIndex, index.collection, index.id);
+        job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
+        job::begin(txn, JobKind::RemoveIndex, index.collection, index.id.0);
     }
     Ok(IndexReply::Dropped {
         existed: index.is_ok(),
@@ -102,9 +102,9 @@ pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     let indexes = definition::of_collection(txn, collection);
     for index in &indexes {
         INDEXES.delete(txn, (collection, index.id));
-        build::end(txn, index);
+        job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
     }
     if !indexes.is_empty() {
-        begin(txn, JobKind::RemoveIndex, collection, build::ALL);
+        job::begin(txn, JobKind::RemoveIndex, collection, build::ALL.0);
     }
 }

@@ -7,11 +7,11 @@ use crate::data::flush;
 use crate::index::build;
 use crate::object_id::{IndexId, PartitionId};
 use crate::txn::Txn;
-use crate::work::job::{After, JOBS, Job, JobKind};
+use crate::work::job::{JOBS, Job, JobKind, Progress};
 
 /// Runs the next step. Returns whether the job is finished, or does not exist.
 pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
-    let Some(After(mut after)) = JOBS.get(txn, job.key()) else {
+    let Some(Progress { mut after }) = JOBS.get(txn, job.key()) else {
         return true;
     };
     for _ in 0..JOB_STEP_OBJECTS_MAX {
@@ -36,6 +36,6 @@ pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
         };
         after = next;
     }
-    JOBS.put(txn, job.key(), &After(after));
+    JOBS.put(txn, job.key(), &Progress { after });
     false
 }

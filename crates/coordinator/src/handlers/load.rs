@@ -2,7 +2,7 @@
 
 use std::iter::repeat_n;
 
-use quorate_state::{ParameterRule, truncated};
+use quorate_state::{check_count, check_range, truncated};
 use quorate_types::limits::QUERY_REPLICAS_MAX;
 
 use crate::catalog::collection::{self, Collection};
@@ -20,7 +20,7 @@ use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 use crate::work;
 use crate::work::item::Work;
-use crate::work::job::{self, Job, JobKind};
+use crate::work::job::{self, JobKind};
 
 /// The work items for leading the shards of a replica.
 fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<Item = Work> + use<> {
@@ -80,20 +80,8 @@ fn wanted_groups(
         0 => replicas.len().max(named.len()).max(1),
         number => number as usize,
     };
-    if number > QUERY_REPLICAS_MAX {
-        let (min, max) = (0, QUERY_REPLICAS_MAX as u64);
-        return Err(Rejection::parameter(
-            "replicas",
-            ParameterRule::Range { min, max },
-        ));
-    }
-    if named.len() > number {
-        let max = number as u64;
-        return Err(Rejection::parameter(
-            "resource_groups",
-            ParameterRule::TooMany { max },
-        ));
-    }
+    check_range("replicas", number as u64, 0, QUERY_REPLICAS_MAX as u64)?;
+    check_count("resource_groups", named.len(), number)?;
     let named: Vec<_> = named
         .iter()
         .map(|name| group::find(txn, name))
@@ -150,13 +138,7 @@ pub(crate) fn release(txn: &mut Txn<'_>, command: &ReleaseCollection) -> Result<
 
 pub(crate) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<QueryReply, Rejection> {
     let wanted = command.replicas as usize;
-    if !(1..=QUERY_REPLICAS_MAX).contains(&wanted) {
-        let (min, max) = (1, QUERY_REPLICAS_MAX as u64);
-        return Err(Rejection::parameter(
-            "replicas",
-            ParameterRule::Range { min, max },
-        ));
-    }
+    check_range("replicas", wanted as u64, 1, QUERY_REPLICAS_MAX as u64)?;
     let collection = collection::describe(txn, &command.database, &command.collection)?;
     let (from, to) = (group::find(txn, &command.from)?, group::find(txn, &command.to)?);
     let before = load::loaded(txn, &collection)?;
@@ -199,7 +181,7 @@ fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after:
             for channel in channels(collection, replica.id) {
                 work::ensure(txn, channel, 1, 0);
             }
-            begin(txn, JobKind::LoadReplicas, collection.id, replica.id);
+            job::begin(txn, JobKind::LoadReplicas, collection.id, replica.id.0);
         }
     }
     LOADS.put(txn, collection.id, after);
@@ -210,24 +192,14 @@ fn stop_replica(txn: &mut Txn<'_>, collection: &Collection, replica: QueryReplic
     for channel in channels(collection, replica) {
         work::retire(txn, channel);
     }
-    begin(txn, JobKind::ReleaseReplicas, collection.id, replica);
+    job::begin(txn, JobKind::ReleaseReplicas, collection.id, replica.0);
 }
 
 /// Starts a background job for each replica that reconciles its segments with the load.
 fn reconcile(txn: &mut Txn<'_>, load: &Load) {
     for replica in &load.replicas {
-        begin(txn, JobKind::LoadReplicas, load.collection, replica.id);
+        job::begin(txn, JobKind::LoadReplicas, load.collection, replica.id.0);
     }
-}
-
-fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, replica: QueryReplicaId) {
-    let part = replica.0;
-    let job = Job {
-        kind,
-        collection,
-        part,
-    };
-    job::begin(txn, job);
 }
 
 /// Releases a collection, which is being dropped or released.

@@ -3,11 +3,12 @@
 //! Only the channel's assigned worker, under its live epoch, can report on the channel's segments. A report
 //! is atomic and idempotent.
 
+use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::{drop_segments, segment_event};
+use crate::catalog::collection::check_exists;
 use crate::data::checkpoint::{consumes, reporting_worker};
-use crate::data::checks::{check_count, check_exists};
 use crate::data::command::{DataReply, SaveBinlogPaths};
 use crate::data::event::SegmentEvent;
 use crate::data::{self, binlog, flush, segment};

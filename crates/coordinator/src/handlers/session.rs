@@ -1,6 +1,6 @@
 //! Opens, closes and expires worker sessions.
 
-use quorate_state::{ParameterRule, ShapeRule, feature};
+use quorate_state::{ShapeRule, check_count, check_length, check_range, feature};
 use quorate_types::check_address;
 use quorate_types::limits::{
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_BEFORE_LEVEL_5_MAX, SESSIONS_MAX, WORKER_CAPACITIES_MAX,
@@ -27,13 +27,7 @@ impl Worker {
         if check_address(&self.address).is_err() {
             return Err(Rejection::shape("worker.address", ShapeRule::Address));
         }
-        if self.capacity.len() > WORKER_CAPACITIES_MAX {
-            let max = WORKER_CAPACITIES_MAX as u64;
-            return Err(Rejection::parameter(
-                "worker.capacity",
-                ParameterRule::TooMany { max },
-            ));
-        }
+        check_count("worker.capacity", self.capacity.len(), WORKER_CAPACITIES_MAX)?;
         for unit in self.capacity.keys() {
             if unit.is_empty() {
                 return Err(Rejection::shape("worker.capacity", ShapeRule::Empty));
@@ -45,10 +39,7 @@ impl Worker {
 }
 
 fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
-    if text.len() > WORKER_TEXT_BYTES_MAX {
-        let max = WORKER_TEXT_BYTES_MAX as u64;
-        return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
-    }
+    check_length(parameter, text.len(), WORKER_TEXT_BYTES_MAX)?;
     if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Rejection::shape(parameter, ShapeRule::Characters));
     }
@@ -59,13 +50,7 @@ fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check()?;
-    if !(SESSION_TTL_MS_MIN..=SESSION_TTL_MS_MAX).contains(ttl_ms) {
-        let rule = ParameterRule::Range {
-            min: SESSION_TTL_MS_MIN,
-            max: SESSION_TTL_MS_MAX,
-        };
-        return Err(Rejection::parameter("ttl_ms", rule));
-    }
+    check_range("ttl_ms", *ttl_ms, SESSION_TTL_MS_MIN, SESSION_TTL_MS_MAX)?;
     let replaced = BY_WORKER.get(txn, (worker.kind, &worker.name));
     let sessions_max = if txn.counters.feature_level < feature::WORK {
         SESSIONS_BEFORE_LEVEL_5_MAX

@@ -1,6 +1,6 @@
 //! Reserves time ranges for allocating timestamps.
 
-use quorate_state::ParameterRule;
+use quorate_state::check_range;
 use quorate_types::Timestamp;
 
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -10,13 +10,7 @@ use crate::txn::Txn;
 
 /// Reserves the time from the last bound up to `until_ms`.
 pub(crate) fn reserve(txn: &mut Txn<'_>, until_ms: u64) -> Result<Reply, Rejection> {
-    if until_ms > Timestamp::PHYSICAL_MS_MAX {
-        let rule = ParameterRule::Range {
-            min: 0,
-            max: Timestamp::PHYSICAL_MS_MAX,
-        };
-        return Err(Rejection::parameter("until_ms", rule));
-    }
+    check_range("until_ms", until_ms, 0, Timestamp::PHYSICAL_MS_MAX)?;
     let from_ms = timestamp::bound_ms(txn);
     if until_ms <= from_ms {
         return Ok(Reply::TimestampsReserved {
@@ -24,7 +18,7 @@ pub(crate) fn reserve(txn: &mut Txn<'_>, until_ms: u64) -> Result<Reply, Rejecti
             until_ms: from_ms,
         });
     }
-    BOUND.put(txn, (), &Bound(until_ms));
+    BOUND.put(txn, (), &Bound { until_ms });
     Ok(Reply::TimestampsReserved { from_ms, until_ms })
 }
 

@@ -19,7 +19,6 @@ use crate::txn::Txn;
 use crate::work;
 use crate::work::command::BuiltIndex;
 use crate::work::item::{Work, WorkKind};
-use crate::work::job::{self, Job, JobKind};
 
 const RESULTS: Table<(CollectionId, SegmentId), Results> = Table::new(TableTag::SegmentIndex);
 
@@ -45,7 +44,7 @@ pub(crate) struct Results {
 pub struct IndexResult {
     /// The index.
     pub index: IndexId,
-    /// The version of the index that the segment's query nodes were last told to load.
+    /// The version of the index that the segment's query nodes were last asked to load.
     pub version: u32,
     /// Whether the build succeeded.
     pub outcome: IndexOutcome,
@@ -83,32 +82,6 @@ stored_enum! {
 /// without an index.
 pub(crate) fn needs_build(index: &FieldIndex, segment: &Segment) -> bool {
     index.index_type.needs_build() && segment.rows >= INDEX_ROWS_MIN
-}
-
-/// Starts a background job for an index, or for [`ALL`].
-pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, index: IndexId) {
-    let part = index.0;
-    job::begin(
-        txn,
-        Job {
-            kind,
-            collection,
-            part,
-        },
-    );
-}
-
-/// Cancels the background job that creates the tasks of an index.
-pub(crate) fn end(txn: &mut Txn<'_>, index: &FieldIndex) {
-    let (kind, collection, part) = (JobKind::BuildIndex, index.collection, index.id.0);
-    job::end(
-        txn,
-        Job {
-            kind,
-            collection,
-            part,
-        },
-    );
 }
 
 /// Removes the tasks and results of dropped segments, and creates tasks for new ones.

@@ -19,10 +19,9 @@ pub(crate) const INDEXES: Table<(CollectionId, IndexId), FieldIndex> = Table::ne
 
 /// An index of a collection's field.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct FieldIndex {
-    /// The collection.
     pub collection: CollectionId,
-    /// The index id.
     pub id: IndexId,
     /// The name, which is unique in the collection.
     pub name: String,
@@ -30,7 +29,6 @@ pub struct FieldIndex {
     pub field_id: u64,
     /// The name of the indexed field.
     pub field: String,
-    /// The index type.
     pub index_type: IndexType,
     /// The metric; `None` for an index on a scalar field.
     pub metric_type: Option<MetricType>,
@@ -38,7 +36,6 @@ pub struct FieldIndex {
     pub params: Properties,
     /// Starts at 1, and rises when the parameters are altered.
     pub version: u32,
-    /// Log time of its creation.
     pub created_at: LogTime,
 }
 

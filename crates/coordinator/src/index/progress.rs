@@ -48,20 +48,17 @@ pub struct SegmentIndex {
 
 /// The state of an index over all flushed segments of its collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct IndexProgress {
-    /// The index.
     pub index: FieldIndex,
     /// Failed if a build was abandoned, finished if no build remains, and otherwise in progress.
     pub state: IndexState,
     /// The number of rows in all segments.
     pub total_rows: u64,
-    /// The number of indexed rows.
     pub indexed_rows: u64,
     /// The number of rows in segments whose build was abandoned.
     pub failed_rows: u64,
-    /// The number of segments.
     pub segments: u64,
-    /// The number of indexed segments.
     pub indexed_segments: u64,
     /// The number of segments whose build was abandoned.
     pub failed_segments: u64,

@@ -5,7 +5,7 @@
 //! rejected, whereas Milvus ignores most of them. GPU indexes are not supported, and the index nodes choose
 //! what AUTOINDEX means.
 
-use quorate_state::{ParameterRule, ShapeRule, codes, truncated};
+use quorate_state::{ParameterRule, ShapeRule, check_count, check_length, codes, truncated};
 use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
 
 use crate::catalog::properties::{self, Properties};
@@ -302,10 +302,7 @@ fn check_each(
     params: &Properties,
     allowed: impl Fn(&str) -> Result<Allowed, IndexRule>,
 ) -> Result<(), Rejection> {
-    if params.len() > PROPERTIES_MAX {
-        let max = PROPERTIES_MAX as u64;
-        return Err(Rejection::parameter(parameter, ParameterRule::TooMany { max }));
-    }
+    check_count(parameter, params.len(), PROPERTIES_MAX)?;
     for (key, value) in params {
         let allowed = allowed(key).map_err(|rule| invalid(key, rule))?;
         check_value(&format!("{parameter}.{key}"), value, allowed)?;
@@ -314,10 +311,7 @@ fn check_each(
 }
 
 fn check_value(parameter: &str, value: &str, allowed: Allowed) -> Result<(), Rejection> {
-    if value.len() > PROPERTY_VALUE_BYTES_MAX {
-        let max = PROPERTY_VALUE_BYTES_MAX as u64;
-        return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
-    }
+    check_length(parameter, value.len(), PROPERTY_VALUE_BYTES_MAX)?;
     let range = |min, max| Rejection::parameter(parameter, ParameterRule::Range { min, max });
     match allowed {
         Allowed::Integer(min, max) => {

@@ -130,7 +130,7 @@ impl QueryAudit {
             let is_well_formed = handoff.waits() == handoff.together.contains(segment)
                 && handoff.waits() != handoff.together.is_empty();
             if !is_wanted || !is_sorted || !is_shared || !is_well_formed {
-                return object("the arrival of segment", segment.0);
+                return object("the handoff of segment", segment.0);
             }
         }
         Ok(())

@@ -102,7 +102,7 @@ pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
 }
 
 /// Starts loading a flushed segment in every replica that serves its partition. The shard leader serves it
-/// until then. A later shard leader is told about the segment, and leads only once it can serve it too.
+/// until then. A later shard leader is notified of the segment, and leads only once it can serve it too.
 fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
     let load = load::get(txn, segment.collection);
     let Some(load) = load.filter(|load| load.partitions.has(segment.partition)) else {

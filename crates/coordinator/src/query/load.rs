@@ -38,7 +38,6 @@ pub struct QueryReplica {
 
 impl Load {
     /// A replica by its id.
-    #[must_use]
     pub fn replica(&self, id: QueryReplicaId) -> Option<&QueryReplica> {
         self.replicas.iter().find(|replica| replica.id == id)
     }

@@ -13,7 +13,6 @@ pub enum LoadedPartitions {
 
 impl LoadedPartitions {
     /// Whether a partition is loaded.
-    #[must_use]
     pub fn has(&self, partition: PartitionId) -> bool {
         match self {
             Self::AllBut(ids) => ids.binary_search(&partition).is_err(),
@@ -22,7 +21,6 @@ impl LoadedPartitions {
     }
 
     /// Whether all partitions are loaded, including future ones.
-    #[must_use]
     pub fn is_all(&self) -> bool {
         matches!(self, Self::AllBut(ids) if ids.is_empty())
     }

@@ -40,7 +40,6 @@ impl Served {
     }
 
     /// The progress from 0 to 100. It is 100 only when nothing is missing.
-    #[must_use]
     pub fn percent(self) -> u32 {
         match self.wanted {
             0 => 100,
@@ -61,13 +60,11 @@ pub struct LoadProgress {
 
 impl LoadProgress {
     /// The totals over shards and segments.
-    #[must_use]
     pub fn all(&self) -> Served {
         self.shards.and(self.segments())
     }
 
     /// The totals over all segments.
-    #[must_use]
     pub fn segments(&self) -> Served {
         self.partitions
             .values()
@@ -76,7 +73,6 @@ impl LoadProgress {
     }
 
     /// The totals over the segments of a partition.
-    #[must_use]
     pub fn segments_of(&self, partition: PartitionId) -> Served {
         self.partitions.get(&partition).copied().unwrap_or_default()
     }

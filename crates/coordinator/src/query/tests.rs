@@ -1,4 +1,4 @@
-//! Table tests of the commands on loads and resource groups. `stories` tests what is served over time.
+//! Table tests of the commands on loads and resource groups. `scenarios` tests what is served over time.
 
 mod harness;
 mod scenarios;
@@ -10,7 +10,7 @@ use quorate_state::feature::FEATURE_LEVEL_MAX;
 use super::command::{LoadCollection, QueryCommand, ReleaseCollection, TransferNode, TransferReplicas};
 use super::group::DEFAULT_RESOURCE_GROUP;
 use crate::command::{CoordinatorCommand as Command, OpenSession};
-use crate::fixture::check_from;
+use crate::fixture::check_with_assignments as check;
 use crate::fixture::{
     Log, create, create_alias, create_partition, drop_named, format_outcome, open_session, worker,
 };
@@ -90,126 +90,123 @@ fn collections_and_partitions_are_loaded_and_released() {
             load.resource_groups = vec![String::new(); groups];
         })
     };
-    check_from(
-        &Log::at_level(FEATURE_LEVEL_MAX),
-        vec![
-            (
-                "in one replica",
-                books(),
-                load(0),
-                "Query(Loaded { replicas: 1 })",
-            ),
-            ("in three", books(), load(3), "Query(Loaded { replicas: 3 })"),
-            (
-                "as it is",
-                [books(), vec![load(3)]].concat(),
-                load(0),
-                "Query(Loaded { replicas: 3 })",
-            ),
-            (
-                "in fewer",
-                [books(), vec![load(3)]].concat(),
-                load(1),
-                "Query(Loaded { replicas: 1 })",
-            ),
-            (
-                "one for each group",
-                books(),
-                many(0, 2),
-                "Query(Loaded { replicas: 2 })",
-            ),
-            (
-                "too many",
-                books(),
-                load(17),
-                "the parameter replicas must be from 0 to 16",
-            ),
-            (
-                "too many groups",
-                books(),
-                many(1, 2),
-                "the parameter resource_groups has more than 1 entries",
-            ),
-            (
-                "more groups than the replica limit",
-                books(),
-                many(0, 17),
-                "the parameter replicas must be from 0 to 16",
-            ),
-            (
-                "in a group that is not there",
-                books(),
-                load_with(|load| load.resource_groups = vec!["g".into()]),
-                "there is no resource group \"g\"",
-            ),
-            (
-                "by alias",
-                [books(), vec![create_alias("b", "books")]].concat(),
-                load_with(|load| load.collection = "b".into()),
-                "Query(Loaded { replicas: 1 })",
-            ),
-            (
-                "nothing",
-                vec![],
-                load(0),
-                "there is no collection \"books\" in database \"default\"",
-            ),
-            (
-                "a partition",
-                books(),
-                load_partition("p"),
-                "Query(Loaded { replicas: 1 })",
-            ),
-            (
-                "no partition",
-                books(),
-                load_partition("q"),
-                "there is no partition \"q\" in collection \"books\"",
-            ),
-            (
-                "released",
-                loaded(vec![]),
-                release(&[]),
-                "Query(Released { existed: true })",
-            ),
-            (
-                "released twice",
-                loaded(vec![release(&[])]),
-                release(&[]),
-                "Query(Released { existed: false })",
-            ),
-            (
-                "a partition released",
-                loaded(vec![]),
-                release(&["p"]),
-                "Query(Released { existed: true })",
-            ),
-            (
-                "a partition released twice",
-                loaded(vec![release(&["p"])]),
-                release(&["p"]),
-                "Query(Released { existed: false })",
-            ),
-            (
-                "all partitions released, one by one",
-                loaded(vec![release(&["p"]), release(&["_default"])]),
-                release(&[]),
-                "Query(Released { existed: false })",
-            ),
-            (
-                "no partition released",
-                loaded(vec![]),
-                release(&["q"]),
-                "there is no partition \"q\" in collection \"books\"",
-            ),
-            (
-                "nothing released",
-                vec![],
-                release(&[]),
-                "there is no collection \"books\" in database \"default\"",
-            ),
-        ],
-    );
+    check(vec![
+        (
+            "in one replica",
+            books(),
+            load(0),
+            "Query(Loaded { replicas: 1 })",
+        ),
+        ("in three", books(), load(3), "Query(Loaded { replicas: 3 })"),
+        (
+            "as it is",
+            [books(), vec![load(3)]].concat(),
+            load(0),
+            "Query(Loaded { replicas: 3 })",
+        ),
+        (
+            "in fewer",
+            [books(), vec![load(3)]].concat(),
+            load(1),
+            "Query(Loaded { replicas: 1 })",
+        ),
+        (
+            "one for each group",
+            books(),
+            many(0, 2),
+            "Query(Loaded { replicas: 2 })",
+        ),
+        (
+            "too many",
+            books(),
+            load(17),
+            "the parameter replicas must be from 0 to 16",
+        ),
+        (
+            "too many groups",
+            books(),
+            many(1, 2),
+            "the parameter resource_groups has more than 1 entries",
+        ),
+        (
+            "more groups than the replica limit",
+            books(),
+            many(0, 17),
+            "the parameter replicas must be from 0 to 16",
+        ),
+        (
+            "in a group that is not there",
+            books(),
+            load_with(|load| load.resource_groups = vec!["g".into()]),
+            "there is no resource group \"g\"",
+        ),
+        (
+            "by alias",
+            [books(), vec![create_alias("b", "books")]].concat(),
+            load_with(|load| load.collection = "b".into()),
+            "Query(Loaded { replicas: 1 })",
+        ),
+        (
+            "nothing",
+            vec![],
+            load(0),
+            "there is no collection \"books\" in database \"default\"",
+        ),
+        (
+            "a partition",
+            books(),
+            load_partition("p"),
+            "Query(Loaded { replicas: 1 })",
+        ),
+        (
+            "no partition",
+            books(),
+            load_partition("q"),
+            "there is no partition \"q\" in collection \"books\"",
+        ),
+        (
+            "released",
+            loaded(vec![]),
+            release(&[]),
+            "Query(Released { existed: true })",
+        ),
+        (
+            "released twice",
+            loaded(vec![release(&[])]),
+            release(&[]),
+            "Query(Released { existed: false })",
+        ),
+        (
+            "a partition released",
+            loaded(vec![]),
+            release(&["p"]),
+            "Query(Released { existed: true })",
+        ),
+        (
+            "a partition released twice",
+            loaded(vec![release(&["p"])]),
+            release(&["p"]),
+            "Query(Released { existed: false })",
+        ),
+        (
+            "all partitions released, one by one",
+            loaded(vec![release(&["p"]), release(&["_default"])]),
+            release(&[]),
+            "Query(Released { existed: false })",
+        ),
+        (
+            "no partition released",
+            loaded(vec![]),
+            release(&["q"]),
+            "there is no partition \"q\" in collection \"books\"",
+        ),
+        (
+            "nothing released",
+            vec![],
+            release(&[]),
+            "there is no collection \"books\" in database \"default\"",
+        ),
+    ]);
 }
 
 #[test]
@@ -219,129 +216,126 @@ fn resource_groups_are_created_and_dropped_when_empty() {
     let long = "g".repeat(256);
     let not_empty = "the resource group \"g\" still has nodes or replicas; transfer them first";
     let load_there = || load_with(|load| load.resource_groups = vec!["g".into()]);
-    check_from(
-        &Log::at_level(FEATURE_LEVEL_MAX),
-        vec![
-            ("a name", vec![], create_group("g"), "Query(ResourceGroupCreated)"),
-            (
-                "a name that is taken",
-                group(),
-                create_group("g"),
-                "resource group \"g\" already exists",
+    check(vec![
+        ("a name", vec![], create_group("g"), "Query(ResourceGroupCreated)"),
+        (
+            "a name that is taken",
+            group(),
+            create_group("g"),
+            "resource group \"g\" already exists",
+        ),
+        (
+            "the default one",
+            vec![],
+            create_group(DEFAULT_RESOURCE_GROUP),
+            "resource group \"__default_resource_group\" already exists",
+        ),
+        (
+            "no name",
+            vec![],
+            create_group(""),
+            "the resource group name \"\" is empty",
+        ),
+        (
+            "a long one",
+            vec![],
+            create_group(&long),
+            &format!(
+                "the resource group name {:?} is longer than 255 bytes",
+                &long[1..]
             ),
-            (
-                "the default one",
-                vec![],
-                create_group(DEFAULT_RESOURCE_GROUP),
-                "resource group \"__default_resource_group\" already exists",
-            ),
-            (
-                "no name",
-                vec![],
-                create_group(""),
-                "the resource group name \"\" is empty",
-            ),
-            (
-                "a long one",
-                vec![],
-                create_group(&long),
-                &format!(
-                    "the resource group name {:?} is longer than 255 bytes",
-                    &long[1..]
-                ),
-            ),
-            (
-                "dropped",
-                group(),
-                drop_group("g"),
-                "Query(ResourceGroupDropped { existed: true })",
-            ),
-            (
-                "not there",
-                group(),
-                drop_group("h"),
-                "Query(ResourceGroupDropped { existed: false })",
-            ),
-            (
-                "the default one stays",
-                group(),
-                drop_group(""),
-                "the default resource group cannot be dropped",
-            ),
-            (
-                "with a node that declares it",
-                with(vec![open_in("q", "g")]),
-                drop_group("g"),
-                not_empty,
-            ),
-            (
-                "with a transferred node",
-                with(vec![open_session("q"), transfer_node("q", "g")]),
-                drop_group("g"),
-                not_empty,
-            ),
-            (
-                "with a replica",
-                with(vec![create("books"), load_there()]),
-                drop_group("g"),
-                not_empty,
-            ),
-            (
-                "after its replica left",
-                with(vec![create("books"), load_there(), transfer_replicas("g", "", 1)]),
-                drop_group("g"),
-                "Query(ResourceGroupDropped { existed: true })",
-            ),
-            (
-                "after its collection was dropped",
-                with(vec![create("books"), load_there(), drop_named("books")]),
-                drop_group("g"),
-                "Query(ResourceGroupDropped { existed: true })",
-            ),
-            (
-                "no such node",
-                group(),
-                transfer_node("q", "g"),
-                "there is no query node \"q\" with a live session",
-            ),
-            (
-                "a node to nowhere",
-                with(vec![open_session("q")]),
-                transfer_node("q", "h"),
-                "there is no resource group \"h\"",
-            ),
-            (
-                "more replicas than there are",
-                with(vec![create("books"), load(2)]),
-                transfer_replicas("", "g", 3),
-                "collection \"books\" has only 2 replicas in the resource group \"__default_resource_group\"; request at most that many",
-            ),
-            (
-                "no replicas",
-                with(vec![create("books"), load(2)]),
-                transfer_replicas("", "g", 0),
-                "the parameter replicas must be from 1 to 16",
-            ),
-            (
-                "replicas of what is not loaded",
-                with(vec![create("books")]),
-                transfer_replicas("", "g", 1),
-                "the collection \"books\" is not loaded; load it first",
-            ),
-            (
-                "paused",
-                group(),
-                pause(true),
-                "Query(BalancePaused { paused: true })",
-            ),
-            (
-                "resumed",
-                with(vec![pause(true)]),
-                pause(false),
-                "Query(BalancePaused { paused: false })",
-            ),
-        ],
-    );
+        ),
+        (
+            "dropped",
+            group(),
+            drop_group("g"),
+            "Query(ResourceGroupDropped { existed: true })",
+        ),
+        (
+            "not there",
+            group(),
+            drop_group("h"),
+            "Query(ResourceGroupDropped { existed: false })",
+        ),
+        (
+            "the default one stays",
+            group(),
+            drop_group(""),
+            "the default resource group cannot be dropped",
+        ),
+        (
+            "with a node that declares it",
+            with(vec![open_in("q", "g")]),
+            drop_group("g"),
+            not_empty,
+        ),
+        (
+            "with a transferred node",
+            with(vec![open_session("q"), transfer_node("q", "g")]),
+            drop_group("g"),
+            not_empty,
+        ),
+        (
+            "with a replica",
+            with(vec![create("books"), load_there()]),
+            drop_group("g"),
+            not_empty,
+        ),
+        (
+            "after its replica left",
+            with(vec![create("books"), load_there(), transfer_replicas("g", "", 1)]),
+            drop_group("g"),
+            "Query(ResourceGroupDropped { existed: true })",
+        ),
+        (
+            "after its collection was dropped",
+            with(vec![create("books"), load_there(), drop_named("books")]),
+            drop_group("g"),
+            "Query(ResourceGroupDropped { existed: true })",
+        ),
+        (
+            "no such node",
+            group(),
+            transfer_node("q", "g"),
+            "there is no query node \"q\" with a live session",
+        ),
+        (
+            "a node to nowhere",
+            with(vec![open_session("q")]),
+            transfer_node("q", "h"),
+            "there is no resource group \"h\"",
+        ),
+        (
+            "more replicas than there are",
+            with(vec![create("books"), load(2)]),
+            transfer_replicas("", "g", 3),
+            "collection \"books\" has only 2 replicas in the resource group \"__default_resource_group\"; request at most that many",
+        ),
+        (
+            "no replicas",
+            with(vec![create("books"), load(2)]),
+            transfer_replicas("", "g", 0),
+            "the parameter replicas must be from 1 to 16",
+        ),
+        (
+            "replicas of what is not loaded",
+            with(vec![create("books")]),
+            transfer_replicas("", "g", 1),
+            "the collection \"books\" is not loaded; load it first",
+        ),
+        (
+            "paused",
+            group(),
+            pause(true),
+            "Query(BalancePaused { paused: true })",
+        ),
+        (
+            "resumed",
+            with(vec![pause(true)]),
+            pause(false),
+            "Query(BalancePaused { paused: false })",
+        ),
+    ]);
 }
 
 #[test]

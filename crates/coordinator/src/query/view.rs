@@ -1,8 +1,9 @@
 //! The view of a shard: where its leader searches each segment.
 //!
-//! In every state, the segments that have a [`SegmentLocation`] contain each row of a loaded partition exactly once. So
-//! a search of all these locations misses no row and counts none twice. Views are not stored: a location is derived
-//! from the segment, its assignment and its handoff. [`crate::WorkerUpdate`] decides which leaders are notified.
+//! In every state, the segments that have a [`SegmentLocation`] contain each row of a loaded partition
+//! exactly once. So a search of all these locations misses no row and counts none twice. Views are not
+//! stored: a location is derived from the segment, its assignment and its handoff. [`crate::WorkerUpdate`]
+//! decides which leaders are notified.
 
 use quorate_state::Rows;
 

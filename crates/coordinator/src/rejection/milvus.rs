@@ -5,7 +5,6 @@ use super::catalog::{AliasConflict, NameKind};
 
 impl CoordinatorRejection {
     /// The code that Milvus uses for this meaning (`pkg/util/merr/errors.go`); 0 when it has none.
-    #[must_use]
     pub fn milvus_code(&self) -> u32 {
         match self {
             Self::CollectionNotFound { .. } | Self::CollectionIdNotFound { .. } => 100,

@@ -1,7 +1,8 @@
 //! Why the coordinator rejects a command or a read.
 //!
-//! There is one variant for each reason in `error.proto`, to which the server maps them. Names are truncated, so
-//! that an oversized one is not stored in a cached result. Each domain's detailed rules have their own file.
+//! There is one variant for each reason in `error.proto`, to which the server maps them. Names are truncated,
+//! so that an oversized one is not stored in a cached result. Each domain's detailed rules have their own
+//! file.
 
 pub(crate) mod catalog;
 pub(crate) mod index;

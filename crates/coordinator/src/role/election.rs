@@ -8,7 +8,7 @@
 mod tests;
 
 use bytes::Bytes;
-use quorate_state::{ParameterRule, ShapeRule};
+use quorate_state::{ShapeRule, check_count, check_length, check_range};
 use quorate_types::limits::{
     ROLE_CANDIDATES_MAX, ROLE_NAME_BYTES_MAX, ROLE_PREEMPT_AFTER_MS_MAX, ROLE_TTL_MS_MAX, ROLE_TTL_MS_MIN,
     ROLES_MAX,
@@ -27,7 +27,6 @@ const TOKEN_TIME_MAX: u64 = 1 << 52;
 
 /// How long after a heartbeat its sender may be expired. The extra tenth allows for clocks that run at
 /// different rates.
-#[must_use]
 pub fn role_expiry_ms(ttl_ms: u64) -> u64 {
     ttl_ms.saturating_add(ttl_ms / 10)
 }
@@ -127,11 +126,11 @@ fn update(candidate: &mut RoleCandidate, heartbeat: &RoleHeartbeat, now_ms: u64)
 /// Whether all grants of an earlier cluster have expired. After a restore or a recovery, the state may lack
 /// some of them.
 fn earlier_grants_have_expired(counters: &RoleCounters, heartbeat: &RoleHeartbeat) -> bool {
-    match counters.cluster.is_empty() {
+    if counters.cluster.is_empty() {
         // Probably a new cluster, which should not wait for the longest possible TTL.
-        true => heartbeat.uptime_ms >= role_expiry_ms(heartbeat.ttl_ms),
-        false => counters.cluster == heartbeat.cluster,
+        return heartbeat.uptime_ms >= role_expiry_ms(heartbeat.ttl_ms);
     }
+    counters.cluster == heartbeat.cluster
 }
 
 /// Grants the vacant role, once the reservations for higher-ranked candidates have passed. Only a candidate's
@@ -194,13 +193,9 @@ fn save(txn: &mut Txn<'_>, mut role: ElectedRole, mut counters: RoleCounters) ->
 }
 
 fn check_limits(txn: &Txn<'_>, role: &ElectedRole) -> Result<(), Rejection> {
-    let too_many =
-        |what: &str, max: usize| Rejection::parameter(what, ParameterRule::TooMany { max: max as u64 });
-    if role.candidates.len() >= ROLE_CANDIDATES_MAX {
-        return Err(too_many("candidates", ROLE_CANDIDATES_MAX));
-    }
-    if role.candidates.is_empty() && all(txn).len() >= ROLES_MAX {
-        return Err(too_many("roles", ROLES_MAX));
+    check_count("candidates", role.candidates.len() + 1, ROLE_CANDIDATES_MAX)?;
+    if role.candidates.is_empty() {
+        check_count("roles", all(txn).len() + 1, ROLES_MAX)?;
     }
     Ok(())
 }
@@ -211,22 +206,13 @@ fn validate(heartbeat: &RoleHeartbeat) -> Result<(), Rejection> {
         if name.is_empty() {
             return Err(Rejection::shape(parameter, ShapeRule::Empty));
         }
-        if name.len() > ROLE_NAME_BYTES_MAX {
-            let max = ROLE_NAME_BYTES_MAX as u64;
-            return Err(Rejection::parameter(parameter, ParameterRule::TooLong { max }));
-        }
+        check_length(parameter, name.len(), ROLE_NAME_BYTES_MAX)?;
         if !name.bytes().all(is_allowed) {
             return Err(Rejection::shape(parameter, ShapeRule::RoleCharacters));
         }
     }
     let hold_ms = heartbeat.preempt_after_ms.unwrap_or(0);
-    for (parameter, value, min, max) in [
-        ("ttl_ms", heartbeat.ttl_ms, ROLE_TTL_MS_MIN, ROLE_TTL_MS_MAX),
-        ("preempt_after_ms", hold_ms, 0, ROLE_PREEMPT_AFTER_MS_MAX),
-    ] {
-        if !(min..=max).contains(&value) {
-            return Err(Rejection::parameter(parameter, ParameterRule::Range { min, max }));
-        }
-    }
+    check_range("ttl_ms", heartbeat.ttl_ms, ROLE_TTL_MS_MIN, ROLE_TTL_MS_MAX)?;
+    check_range("preempt_after_ms", hold_ms, 0, ROLE_PREEMPT_AFTER_MS_MAX)?;
     Ok(())
 }

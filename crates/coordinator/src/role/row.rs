@@ -66,26 +66,22 @@ impl ElectedRole {
     }
 
     /// The candidate with this id.
-    #[must_use]
     pub fn candidate(&self, id: &Bytes) -> Option<&RoleCandidate> {
         self.candidates.iter().find(|candidate| candidate.id == *id)
     }
 
     /// The candidate that holds the role.
-    #[must_use]
     pub fn holding_candidate(&self) -> Option<&RoleCandidate> {
         self.candidate(&self.holder.as_ref()?.candidate)
     }
 
     /// The grant, if this candidate holds it.
-    #[must_use]
     pub fn grant_of(&self, id: &Bytes) -> Option<&RoleHolder> {
         self.holder.as_ref().filter(|holder| holder.candidate == *id)
     }
 
     /// The eligible candidates other than the holder, by priority. Among equals the newest is first, so that
     /// a restarted candidate comes before its dead predecessor.
-    #[must_use]
     pub fn standbys(&self) -> Vec<&RoleCandidate> {
         let is_standby = |candidate: &&RoleCandidate| {
             candidate.eligible_since_ms.is_some() && self.grant_of(&candidate.id).is_none()
@@ -96,7 +92,6 @@ impl ElectedRole {
     }
 
     /// The status of the role, as a candidate other than the holder sees it.
-    #[must_use]
     pub fn status(&self) -> RoleStatus {
         self.holder
             .as_ref()

@@ -17,7 +17,6 @@ impl CoordinatorState {
     }
 
     /// Whether a database has this name.
-    #[must_use]
     pub fn has_database(&self, name: &str) -> bool {
         database::has(&self.metadata.rows, name)
     }
@@ -38,7 +37,6 @@ impl CoordinatorState {
     }
 
     /// Whether a collection or an alias has this name. False if the database does not exist.
-    #[must_use]
     pub fn has_collection(&self, database: &str, name: &str) -> bool {
         collection::has(&self.metadata.rows, database, name)
     }
@@ -88,7 +86,6 @@ impl CoordinatorState {
     }
 
     /// Whether an alias has this name. False if the database does not exist.
-    #[must_use]
     pub fn has_alias(&self, database: &str, name: &str) -> bool {
         alias::has(&self.metadata.rows, database, name)
     }

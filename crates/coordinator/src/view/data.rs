@@ -13,7 +13,6 @@ use crate::state::CoordinatorState;
 
 impl CoordinatorState {
     /// A segment by its id; `None` if it never existed or has been purged.
-    #[must_use]
     pub fn segment(&self, collection: CollectionId, id: SegmentId) -> Option<Segment> {
         segment::get(&self.metadata.rows, collection, id)
     }
@@ -83,7 +82,6 @@ impl CoordinatorState {
     }
 
     /// Whether [`DataCommand::PurgeSegments`](crate::DataCommand) has dropped segments to purge at `now`.
-    #[must_use]
     pub fn has_segments_to_purge(&self, now: LogTime) -> bool {
         data::read::any_to_purge(&self.metadata.rows, now)
     }

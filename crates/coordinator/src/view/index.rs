@@ -11,7 +11,6 @@ use crate::state::CoordinatorState;
 
 impl CoordinatorState {
     /// An index by its ids.
-    #[must_use]
     pub fn index(&self, collection: CollectionId, id: IndexId) -> Option<FieldIndex> {
         definition::get(&self.metadata.rows, collection, id)
     }
@@ -59,7 +58,6 @@ impl CoordinatorState {
     }
 
     /// The results of a segment's index builds, in index order. A query node loads these with the segment.
-    #[must_use]
     pub fn index_results(&self, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
         progress::results(&self.metadata.rows, collection, segment)
     }

@@ -13,46 +13,37 @@ use crate::work::leadership;
 
 impl CoordinatorState {
     /// Revision of the metadata.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.metadata.rows.revision()
     }
 
     /// The highest proposer timestamp in the log so far.
-    #[must_use]
     pub fn log_time(&self) -> LogTime {
         self.metadata.log_time
     }
 
     /// The Unix time, in milliseconds, from which no timestamp has been allocated.
-    #[must_use]
     pub fn timestamp_bound_ms(&self) -> u64 {
         timestamp::bound_ms(&self.metadata.rows)
     }
 
     /// The replicated feature level.
-    #[must_use]
     pub fn feature_level(&self) -> u32 {
         self.metadata.counters.feature_level
     }
 
     /// The last id that was allocated, for any kind of object. Objects created later have larger ids.
-    #[must_use]
     pub fn last_id(&self) -> u64 {
         self.metadata.counters.last_id
     }
 
     /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
-    /// image.
-    ///
-    /// # Errors
-    /// [`Compacted`] names the floor when `from` lies below it.
+    /// image. Fails if `from` is below the floor.
     pub fn history(&self, from: Revision) -> Result<HistoryIter, Compacted> {
         self.metadata.rows.history().since(from)
     }
 
     /// The first revision whose changes are kept.
-    #[must_use]
     pub fn history_floor(&self) -> Revision {
         self.metadata.rows.history().floor()
     }

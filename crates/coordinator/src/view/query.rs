@@ -17,15 +17,11 @@ use crate::work::item::Work;
 
 impl CoordinatorState {
     /// The load of a collection; `None` if it is not loaded.
-    #[must_use]
     pub fn load(&self, collection: CollectionId) -> Option<Load> {
         load::get(&self.metadata.rows, collection)
     }
 
-    /// The load of a collection.
-    ///
-    /// # Errors
-    /// A rejection if the collection is not loaded.
+    /// The load of a collection. It is rejected if the collection is not loaded.
     pub fn describe_load(&self, collection: &Collection) -> Result<Load, Rejection> {
         load::loaded(&self.metadata.rows, collection)
     }
@@ -41,26 +37,22 @@ impl CoordinatorState {
     }
 
     /// The progress of a load. O(segments of the collection).
-    #[must_use]
     pub fn load_progress(&self, load: &Load) -> LoadProgress {
         query::read::progress(&self.metadata.rows, load)
     }
 
     /// The leaders of all shards that have one, ordered by shard and replica.
-    #[must_use]
     pub fn shard_leaders(&self, load: &Load) -> Vec<ShardLeader> {
         query::read::leaders(&self.metadata.rows, load)
     }
 
     /// The live query nodes that have assignments of a collection, in name order, each with the replica that
     /// it serves.
-    #[must_use]
     pub fn replica_nodes(&self, collection: CollectionId) -> Vec<(QueryReplicaId, Session)> {
         query::read::nodes(&self.metadata.rows, collection)
     }
 
     /// The replica of a collection that a worker has assignments of. There is at most one.
-    #[must_use]
     pub fn replica_at(&self, worker: WorkerId, collection: CollectionId) -> Option<QueryReplicaId> {
         work::replica_at(&self.metadata.rows, worker, collection)
     }
@@ -91,14 +83,12 @@ impl CoordinatorState {
     }
 
     /// The resource group of a worker; `None` when the worker is gone.
-    #[must_use]
     pub fn resource_group_of(&self, worker: WorkerId) -> Option<String> {
         let session = work::worker::session(&self.metadata.rows, worker)?;
         Some(group::group_of(&self.metadata.rows, &session.worker))
     }
 
     /// The setting for automatic rebalancing.
-    #[must_use]
     pub fn balance(&self) -> Balance {
         group::balance(&self.metadata.rows)
     }
@@ -107,14 +97,12 @@ impl CoordinatorState {
 /// The views sent to shard leaders. A shard is identified by its [`Work::QueryChannel`].
 impl CoordinatorState {
     /// The workers that lead a shard of a replica, or are about to.
-    #[must_use]
     pub fn leaders(&self, shard: Work) -> Vec<WorkerId> {
         query::view::leaders(&self.metadata.rows, shard)
     }
 
     /// The shard to which the segment of a [`Work::QuerySegment`] belongs; `None` when there is no such
     /// segment.
-    #[must_use]
     pub fn shard_of(&self, work: Work) -> Option<Work> {
         let (collection, replica, segment) = work.parts();
         let (replica, segment) = (QueryReplicaId(replica), SegmentId(segment));
@@ -122,7 +110,6 @@ impl CoordinatorState {
     }
 
     /// A segment in a shard's view; `None` if it is not searched.
-    #[must_use]
     pub fn shard_segment(&self, shard: Work, segment: SegmentId) -> Option<ShardSegment> {
         let (collection, replica, _) = shard.parts();
         query::view::find(&self.metadata.rows, collection, QueryReplicaId(replica), segment)

@@ -6,19 +6,16 @@ use crate::state::CoordinatorState;
 
 impl CoordinatorState {
     /// All roles, sorted by name.
-    #[must_use]
     pub fn roles(&self) -> Vec<ElectedRole> {
         role::row::all(&self.metadata.rows)
     }
 
     /// The role with this name, if it has candidates.
-    #[must_use]
     pub fn role(&self, name: &str) -> Option<ElectedRole> {
         role::row::get(&self.metadata.rows, name)
     }
 
     /// A number that rises whenever any role's holder changes or is asked to stop; 0 before the first grant.
-    #[must_use]
     pub fn role_holder_changes(&self) -> u64 {
         role::row::counters(&self.metadata.rows).holder_changes
     }

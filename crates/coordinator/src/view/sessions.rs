@@ -11,19 +11,16 @@ use crate::state::CoordinatorState;
 
 impl CoordinatorState {
     /// A live session by its id.
-    #[must_use]
     pub fn session(&self, id: LeaseId) -> Option<Session> {
         session::get(&self.metadata.rows, id)
     }
 
     /// The live session of a worker.
-    #[must_use]
     pub fn session_of(&self, kind: WorkerKind, name: &str) -> Option<Session> {
         session::of_worker(&self.metadata.rows, kind, name)
     }
 
     /// Whether this session and epoch are current, and so not fenced.
-    #[must_use]
     pub fn session_is_live(&self, id: LeaseId, epoch: Epoch) -> bool {
         session::is_live(&self.metadata.rows, id, epoch)
     }
@@ -38,7 +35,6 @@ impl CoordinatorState {
     }
 
     /// A lease by its id.
-    #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
         lease::get(&self.metadata.rows, id)
     }

@@ -15,7 +15,6 @@ use crate::work::worker::WorkerState;
 
 impl CoordinatorState {
     /// The assignment state of a work item; `None` if the item does not exist.
-    #[must_use]
     pub fn work_state(&self, work: Work) -> Option<WorkState> {
         work::work_state(&self.metadata.rows, work)
     }
@@ -29,8 +28,8 @@ impl CoordinatorState {
         work::of_collection(&self.metadata.rows, kind, collection)
     }
 
-    /// Like [`Self::works`], for one scope of [`Work::parts`]: a query replica, or a segment that is being
-    /// indexed.
+    /// Like [`Self::work_items`], for one scope of [`Work::parts`]: a query replica, or a segment that is
+    /// being indexed.
     pub fn work_items_of_scope(
         &self,
         kind: WorkKind,
@@ -47,8 +46,8 @@ impl CoordinatorState {
             .map(|free| (free.free_at, free.work))
     }
 
-    /// Like [`Self::free_works`], with priorities, and starting after `after`, which need not be unassigned
-    /// any more.
+    /// Like [`Self::unassigned_work`], with priorities, and starting after `after`, which need not be
+    /// unassigned any more.
     pub fn unassigned_work_after(
         &self,
         kind: WorkKind,
@@ -58,7 +57,6 @@ impl CoordinatorState {
     }
 
     /// A worker that accepts assignments, by its id.
-    #[must_use]
     pub fn worker(&self, id: WorkerId) -> Option<WorkerState> {
         work::worker::get(&self.metadata.rows, id)
     }
@@ -95,7 +93,6 @@ impl CoordinatorState {
 
     /// A worker's assignment of one work item, with its last report; `None` if the item is not assigned to
     /// it.
-    #[must_use]
     pub fn assignment(&self, worker: WorkerId, work: Work) -> Option<Assignment> {
         work::worker::assignment(&self.metadata.rows, worker, work)
     }

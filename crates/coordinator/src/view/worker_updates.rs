@@ -2,8 +2,8 @@
 //!
 //! Every change to what a worker should do produces an update for it, but its own confirmation of an
 //! assignment does not. A current or upcoming shard leader gets an update for each segment whose
-//! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives the full view once, and then these
-//! updates, knows the view at every revision.
+//! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives the full view
+//! once, and then these updates, knows the view at every revision.
 
 use quorate_state::{Change, FixedKey, Row, TableTag};
 use quorate_types::Epoch;
@@ -32,7 +32,6 @@ pub enum WorkerUpdate {
 impl CoordinatorState {
     /// The workers that a change affects, each with its update. The image must include the change, and may
     /// include later ones, because a worker that became a shard leader since then gets the full view anyway.
-    #[must_use]
     pub fn worker_updates(&self, change: &Change) -> Vec<(WorkerId, WorkerUpdate)> {
         let mut updates = Vec::new();
         self.collect_updates(change, &mut updates);
@@ -76,8 +75,8 @@ impl CoordinatorState {
                     };
                     let holder =
                         |work_state: &Option<WorkState>| work_state.as_ref().and_then(|state| state.holder);
-                    // Assigning an unassigned item changes no location, because the new holder has not loaded it
-                    // yet.
+                    // Assigning an unassigned item changes no location, because the new holder has not loaded
+                    // it yet.
                     let has_left = holder(&old).is_some() && holder(&old) != holder(&new);
                     if has_left || is_wanted(&old) != is_wanted(&new) {
                         self.notify_shard_leaders(work, updates);
@@ -108,7 +107,8 @@ impl CoordinatorState {
                     <(u64, (CollectionId, SegmentId))>::read(&change.key[1..])?;
                 self.notify_in_all_replicas(collection, segment, updates);
             }
-            // Loading or releasing a partition changes the location of all its segments: resend the whole views.
+            // Loading or releasing a partition changes the location of all its segments: resend the whole
+            // views.
             TableTag::Load => {
                 let (old, new) = decode_both(change, load::read);
                 let (old, new) = (old?, new?);

@@ -1,4 +1,4 @@
-//! Audits the assignment tables, by recomputing from the work items every row that [`super::board`] derives.
+//! Audits the assignment tables, by recomputing from the work items every row that [`super::update`] derives.
 
 use std::collections::BTreeMap;
 

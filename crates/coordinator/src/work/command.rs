@@ -13,6 +13,7 @@ use crate::object_id::{CollectionId, LeaseId, WorkerId};
 
 /// A change to which worker has which assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum WorkCommand {
     /// Assigns work items to workers. Each move that is out of date is rejected on its own.
     Assign {
@@ -25,19 +26,14 @@ pub enum WorkCommand {
     Report {
         /// The worker's session.
         session: LeaseId,
-        /// The session's epoch.
         epoch: Epoch,
         /// The reports, which are applied in order.
         reports: Vec<WorkReport>,
     },
     /// Reclaims a batch of assignments from a worker whose session has ended.
-    Reclaim {
-        /// The worker.
-        worker: WorkerId,
-    },
+    Reclaim { worker: WorkerId },
     /// Starts or stops draining a worker.
     Drain {
-        /// The worker.
         worker: WorkerId,
         /// True moves its assignments away, and false lets it accept work again.
         draining: bool,

@@ -17,7 +17,6 @@ codes! {
 
 impl WorkKind {
     /// The kind of worker that such items are assigned to.
-    #[must_use]
     pub fn worker(self) -> WorkerKind {
         match self {
             Self::DataChannel => WorkerKind::DataNode,
@@ -27,13 +26,11 @@ impl WorkKind {
     }
 
     /// Whether this is a task that runs to completion, so that holding it does not yet mean success.
-    #[must_use]
     pub fn ends(self) -> bool {
         self == Self::IndexTask
     }
 
     /// Whether two workers must never hold such an item at once, even while it moves.
-    #[must_use]
     pub fn is_exclusive(self) -> bool {
         matches!(self, Self::DataChannel | Self::IndexTask)
     }
@@ -41,10 +38,10 @@ impl WorkKind {
 
 /// A work item: one thing that can be assigned to a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum Work {
     /// Consuming a shard's channel, and writing its rows into segments.
     DataChannel {
-        /// The collection.
         collection: CollectionId,
         /// The index of the shard in the collection, from 0.
         shard: u32,
@@ -52,36 +49,27 @@ pub enum Work {
     /// Leading a shard of a replica: serving the rows that are not flushed yet, and knowing which nodes serve
     /// the rest.
     QueryChannel {
-        /// The collection.
         collection: CollectionId,
-        /// The replica.
         replica: QueryReplicaId,
         /// The index of the shard in the collection, from 0.
         shard: u32,
     },
     /// Serving a segment in a replica.
     QuerySegment {
-        /// The collection.
         collection: CollectionId,
-        /// The replica.
         replica: QueryReplicaId,
-        /// The segment.
         segment: SegmentId,
     },
     /// Building an index for a segment.
     IndexTask {
-        /// The collection.
         collection: CollectionId,
-        /// The segment.
         segment: SegmentId,
-        /// The index.
         index: IndexId,
     },
 }
 
 impl Work {
     /// The kind of the item.
-    #[must_use]
     pub fn kind(&self) -> WorkKind {
         match self {
             Self::DataChannel { .. } => WorkKind::DataChannel,
@@ -92,14 +80,12 @@ impl Work {
     }
 
     /// The collection of the item.
-    #[must_use]
     pub fn collection(&self) -> CollectionId {
         self.parts().0
     }
 
     /// The three numbers that identify the item in keys, log entries and the API: the collection, the scope
     /// (the served replica, the indexed segment, or 0), and the part (the shard, the segment or the index).
-    #[must_use]
     pub fn parts(&self) -> (CollectionId, u64, u64) {
         match *self {
             Self::DataChannel { collection, shard } => (collection, 0, shard.into()),
@@ -122,7 +108,6 @@ impl Work {
     }
 
     /// The inverse of [`Self::parts`]. Returns `None` if the numbers are invalid for the kind.
-    #[must_use]
     pub fn from_parts(kind: WorkKind, collection: CollectionId, scope: u64, part: u64) -> Option<Self> {
         Some(match kind {
             WorkKind::DataChannel => Self::DataChannel {

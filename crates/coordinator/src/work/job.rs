@@ -5,12 +5,12 @@
 //! job, with [`begin`]. The leader proposes the steps.
 
 use quorate_format::v1;
-use quorate_state::{FixedKey, Rows, Table, TableTag, Value, code_key, codes};
+use quorate_state::{FixedKey, Rows, Table, TableTag, code_key, codes, stored_row};
 
 use crate::object_id::CollectionId;
 use crate::txn::Txn;
 
-pub(crate) const JOBS: Table<(JobKind, (CollectionId, u64)), After> = Table::new(TableTag::Job);
+pub(crate) const JOBS: Table<(JobKind, (CollectionId, u64)), Progress> = Table::new(TableTag::Job);
 
 codes! {
     /// The kind of a background job.
@@ -41,18 +41,14 @@ pub struct Job {
     pub part: u64,
 }
 
-/// The id after which the next step continues.
-pub(crate) struct After(pub(crate) u64);
+/// The id after which the next step of a job continues.
+pub(crate) struct Progress {
+    pub(crate) after: u64,
+}
 
-impl<K> Value<K> for After {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::ChoreRow { after: self.0 })
-    }
-
-    fn decode(_: K, bytes: &[u8]) -> Option<Self> {
-        let row: v1::ChoreRow = prost::Message::decode(bytes).ok()?;
-        Some(Self(row.after))
-    }
+stored_row! {
+    Progress <=> v1::ChoreRow { after }
+    key (JobKind, (CollectionId, u64)) = _ => [];
 }
 
 impl Job {
@@ -62,29 +58,22 @@ impl Job {
 }
 
 /// Starts a job. One that is already running restarts from the beginning.
-pub(crate) fn begin(txn: &mut Txn<'_>, job: Job) {
-    JOBS.put(txn, job.key(), &After(0));
+pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, part: u64) {
+    JOBS.put(txn, (kind, (collection, part)), &Progress { after: 0 });
 }
 
 /// Starts the jobs that adopt collections and sessions from before the feature level of assignments.
 pub(crate) fn adopt(txn: &mut Txn<'_>) {
     for kind in [JobKind::AdoptCollections, JobKind::AdoptSessions] {
-        let (collection, part) = (CollectionId(0), 0);
-        begin(
-            txn,
-            Job {
-                kind,
-                collection,
-                part,
-            },
-        );
+        begin(txn, kind, CollectionId(0), 0);
     }
 }
 
 /// Cancels a job, if it exists.
-pub(crate) fn end(txn: &mut Txn<'_>, job: Job) {
-    if JOBS.has(txn, job.key()) {
-        JOBS.delete(txn, job.key());
+pub(crate) fn end(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, part: u64) {
+    let key = (kind, (collection, part));
+    if JOBS.has(txn, key) {
+        JOBS.delete(txn, key);
     }
 }
 
@@ -94,7 +83,7 @@ pub(crate) fn end_all(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId
         .filter(|job| (job.kind, job.collection) == (kind, collection))
         .collect();
     for job in all {
-        end(txn, job);
+        JOBS.delete(txn, job.key());
     }
 }
 

@@ -16,10 +16,9 @@ use crate::object_id::{CollectionId, QueryReplicaId, WorkerId};
 
 /// A query node's report that it leads a shard of a replica. It is valid while the reporting session is live.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct ShardLeadership {
-    /// The collection.
     pub collection: CollectionId,
-    /// The replica.
     pub replica: QueryReplicaId,
     /// The index of the shard in the collection, from 0.
     pub shard: u32,

@@ -7,11 +7,10 @@
 //! rebuilds nothing.
 //!
 //! The domains create and change work items ([`ensure`], [`change`], [`retire`]). The planner on the leader
-//! chooses their workers ([`assign`]), and this module only validates its moves. Workers report the outcome
-//! ([`report`]).
+//! chooses their workers, and this module only validates its moves. Workers report the outcome.
 //!
-//! `holding` defines the state transitions, `board` maintains the derived rows, `worker` tracks each worker's
-//! load, and `assign` and `report` handle commands.
+//! `state` defines the state transitions, `update` maintains the derived rows, `worker` tracks each worker's
+//! load, and `job` stores background jobs.
 
 pub(crate) mod audit;
 pub(crate) mod command;

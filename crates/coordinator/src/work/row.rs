@@ -36,7 +36,6 @@ pub struct Assignment {
 
 impl Assignment {
     /// Whether the worker has confirmed the current generation in `epoch`, its live epoch.
-    #[must_use]
     pub fn is_held(&self, epoch: Epoch) -> bool {
         self.held_epoch == epoch && self.held_generation == self.generation
     }

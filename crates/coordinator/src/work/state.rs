@@ -50,13 +50,11 @@ pub(crate) enum MoveError {
 
 impl WorkState {
     /// Whether the item needs a worker.
-    #[must_use]
     pub fn is_free(&self) -> bool {
         self.holder.is_none() && !self.retired
     }
 
     /// Whether the item is moving from one worker to another.
-    #[must_use]
     pub fn is_moving(&self) -> bool {
         self.next.is_some() || self.former.is_some()
     }

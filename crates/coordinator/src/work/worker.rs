@@ -18,12 +18,11 @@ const WORKERS: Table<WorkerId, WorkerState> = Table::new(TableTag::Worker);
 
 /// A worker that accepts assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkerState {
-    /// The worker id.
     pub id: WorkerId,
     /// The live session. `None` means that the worker is gone, and its assignments must be reclaimed.
     pub session: Option<LeaseId>,
-    /// The kind of worker.
     pub kind: WorkerKind,
     /// Whether its assignments are being moved away. It gets no new ones.
     pub draining: bool,
@@ -44,7 +43,6 @@ pub struct WorkLoad {
 
 impl WorkerState {
     /// The worker's load of one kind.
-    #[must_use]
     pub fn load(&self, kind: WorkKind) -> WorkLoad {
         let none = WorkLoad {
             kind,
@@ -59,7 +57,6 @@ impl WorkerState {
     }
 
     /// Whether the worker can get new assignments of this kind.
-    #[must_use]
     pub fn takes(&self, kind: WorkKind) -> bool {
         self.session.is_some() && !self.draining && self.kind == kind.worker()
     }

@@ -1,6 +1,6 @@
 //! Raises and clears alarms, and rejects the writes that they block.
 
-use quorate_state::{InvalidParameter, ParameterRule, Rows, Txn};
+use quorate_state::{Rows, Txn, check_count};
 use quorate_types::limits::KV_ALARMS_MAX;
 
 use crate::alarm::{self, ALARMS, Alarms, KvAlarm, KvAlarmKind};
@@ -31,11 +31,8 @@ pub(crate) fn set(txn: &mut Txn<'_>, alarm: KvAlarm, raise: bool) -> Result<KvRe
     let mut alarms = alarm::active_alarms(txn);
     let found = alarms.binary_search(&alarm);
     match (found, raise) {
-        (Err(_), true) if alarms.len() >= KV_ALARMS_MAX => {
-            let max = KV_ALARMS_MAX as u64;
-            return Err(InvalidParameter::new("alarms", ParameterRule::TooMany { max }).into());
-        }
         (Err(index), true) => {
+            check_count("alarms", alarms.len() + 1, KV_ALARMS_MAX)?;
             alarms.insert(index, alarm);
             ALARMS.put(txn, (), &Alarms { alarms });
         }

@@ -4,7 +4,7 @@
 //! key order and in one revision; a lease without keys creates no revision. Keepalives never enter the log.
 //! The API layer chooses lease ids and enforces the minimum TTL.
 
-use quorate_state::{InvalidParameter, ParameterRule};
+use quorate_state::check_range;
 use quorate_types::limits::{KV_LEASE_TTL_S_MAX, KV_LEASES_MAX};
 
 use crate::command::KvReply;
@@ -13,10 +13,7 @@ use crate::store::KvStore;
 use crate::store::lease::KvGrant;
 
 pub(crate) fn grant(store: &mut KvStore, lease: i64, ttl_s: u64) -> Result<KvReply, KvRejection> {
-    if !(1..=KV_LEASE_TTL_S_MAX).contains(&ttl_s) {
-        let (min, max) = (1, KV_LEASE_TTL_S_MAX);
-        return Err(InvalidParameter::new("ttl_s", ParameterRule::Range { min, max }).into());
-    }
+    check_range("ttl_s", ttl_s, 1, KV_LEASE_TTL_S_MAX)?;
     if lease == 0 {
         return Err(KvRejection::LeaseNotFound { lease });
     }

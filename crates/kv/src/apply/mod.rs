@@ -1,7 +1,8 @@
 //! Applies commands to the store.
 //!
-//! The store is changed in place, because a second reference to its persistent maps would make each write copy
-//! every node on its path. A handler must therefore reject a command before its first change to the store.
+//! The store is changed in place, because a second reference to its persistent maps would make each write
+//! copy every node on its path. A handler must therefore reject a command before its first change to the
+//! store.
 
 mod alarm;
 mod auth;

@@ -1,6 +1,6 @@
 //! Adds, changes and removes pending members.
 
-use quorate_state::{InvalidParameter, ParameterRule, Txn};
+use quorate_state::{Txn, check_count};
 use quorate_types::NodeId;
 use quorate_types::limits::PENDING_MEMBERS_MAX;
 
@@ -18,10 +18,7 @@ pub(crate) fn add(txn: &mut Txn<'_>, new: &NewMember) -> Result<KvReply, KvRejec
     if let Some(same) = pending.iter().find(is_same) {
         return Ok(changed(same.node, true));
     }
-    if pending.len() >= PENDING_MEMBERS_MAX {
-        let max = PENDING_MEMBERS_MAX as u64;
-        return Err(InvalidParameter::new("unstarted members", ParameterRule::TooMany { max }).into());
-    }
+    check_count("unstarted members", pending.len() + 1, PENDING_MEMBERS_MAX)?;
     txn.counters.last_id = txn.counters.last_id.max(FOUNDER_ID_MAX);
     let node = NodeId(txn.next_id());
     let new = new.clone();

@@ -176,25 +176,21 @@ impl KvAuth {
     }
 
     /// Whether authentication is enabled.
-    #[must_use]
     pub fn is_on(&self) -> bool {
         self.view.settings.is_on
     }
 
     /// The auth revision, which counts changes to users and roles, starting at 1.
-    #[must_use]
     pub fn revision(&self) -> u64 {
         self.view.settings.revision
     }
 
     /// The secret that signs tokens, if one has been set.
-    #[must_use]
     pub fn secret(&self) -> Option<&KvSecret> {
         self.view.settings.secret.as_ref()
     }
 
     /// A user by its name.
-    #[must_use]
     pub fn user(&self, name: &str) -> Option<&KvUser> {
         self.view.users.get(name).map(|user| &**user)
     }
@@ -209,7 +205,6 @@ impl KvAuth {
     }
 
     /// The permissions of the role with this name.
-    #[must_use]
     pub fn role(&self, name: &str) -> Option<&[KvPermission]> {
         self.view.roles.get(name).map(|role| &role.permissions[..])
     }
@@ -253,7 +248,6 @@ pub struct KvCaller {
 impl KvAuth {
     /// Returns the caller's user. Returns `None` if the credentials are out of date: since the login, the
     /// user was deleted, its password was changed, or authentication was enabled again.
-    #[must_use]
     pub fn current_user(&self, caller: &KvCaller) -> Option<&KvUser> {
         let user = self.user(&caller.user)?;
         (caller.revision >= user.since.max(self.settings().enabled_at)).then_some(user)

@@ -8,6 +8,8 @@ use std::fmt;
 use bytes::Bytes;
 use prost::Message;
 use quorate_format::v1;
+use quorate_state::stored::Stored;
+use quorate_state::{stored_numbers, stored_struct, stored_with};
 
 /// The secret that signs tokens.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,7 +54,6 @@ impl fmt::Debug for KvPassword {
 
 impl KvPassword {
     /// Wraps a bcrypt hash such as `$2a$10$...`. `None` if the text is not one. The caller limits the cost.
-    #[must_use]
     pub fn bcrypt(text: &[u8]) -> Option<Self> {
         let (b"$2a$" | b"$2b$" | b"$2x$" | b"$2y$", rest) = text.split_first_chunk::<4>()? else {
             return None;
@@ -68,28 +69,6 @@ impl KvPassword {
             rounds: cost,
             salt: Bytes::new(),
             hash: Bytes::copy_from_slice(text),
-        })
-    }
-
-    pub(crate) fn to_wire(&self) -> v1::KvPassword {
-        v1::KvPassword {
-            kind: self.kind as u32,
-            rounds: self.rounds,
-            salt: self.salt.clone(),
-            hash: self.hash.clone(),
-        }
-    }
-
-    pub(crate) fn from_wire(wire: v1::KvPassword) -> Option<Self> {
-        Some(Self {
-            kind: match wire.kind {
-                1 => KvPasswordKind::Pbkdf2HmacSha512,
-                2 => KvPasswordKind::Bcrypt,
-                _ => return None,
-            },
-            rounds: wire.rounds,
-            salt: wire.salt,
-            hash: wire.hash,
         })
     }
 }
@@ -109,31 +88,15 @@ pub struct KvUser {
 
 impl KvUser {
     pub(crate) fn encode(&self) -> Bytes {
-        let row = v1::KvUserRow {
-            no_password: self.no_password,
-            password: self.password.as_ref().map(KvPassword::to_wire),
-            roles: self.roles.clone(),
-            since: self.since,
-        };
+        let row: v1::KvUserRow = self.to_stored();
         Bytes::from(row.encode_to_vec())
     }
 
     pub(crate) fn decode(row: &[u8]) -> Option<Self> {
-        let row = v1::KvUserRow::decode(row).ok()?;
-        let password = match row.password {
-            Some(password) => Some(KvPassword::from_wire(password)?),
-            None => None,
-        };
-        Some(Self {
-            no_password: row.no_password,
-            password,
-            roles: row.roles,
-            since: row.since,
-        })
+        Self::from_stored(v1::KvUserRow::decode(row).ok()?).ok()
     }
 
     /// Whether the user has the role.
-    #[must_use]
     pub fn has_role(&self, role: &str) -> bool {
         self.roles.iter().any(|name| name == role)
     }
@@ -166,27 +129,6 @@ pub struct KvPermission {
 }
 
 impl KvPermission {
-    pub(crate) fn to_wire(&self) -> v1::KvPermission {
-        v1::KvPermission {
-            access: self.access as u32,
-            key: self.key.clone(),
-            range_end: self.range_end.clone(),
-        }
-    }
-
-    pub(crate) fn from_wire(wire: v1::KvPermission) -> Option<Self> {
-        Some(Self {
-            access: match wire.access {
-                1 => KvAccess::Read,
-                2 => KvAccess::Write,
-                3 => KvAccess::ReadWrite,
-                _ => return None,
-            },
-            key: wire.key,
-            range_end: wire.range_end,
-        })
-    }
-
     /// Whether the permission is for exactly this range.
     pub(crate) fn is_for_range(&self, key: &[u8], range_end: &[u8]) -> bool {
         self.key[..] == *key && self.range_end[..] == *range_end
@@ -195,15 +137,16 @@ impl KvPermission {
 
 pub(crate) fn encode_role(permissions: &[KvPermission]) -> Bytes {
     let row = v1::KvRoleRow {
-        permissions: permissions.iter().map(KvPermission::to_wire).collect(),
+        permissions: permissions
+            .iter()
+            .map(Stored::<v1::KvPermission>::to_stored)
+            .collect(),
     };
     Bytes::from(row.encode_to_vec())
 }
 
 pub(crate) fn decode_role(row: &[u8]) -> Option<Vec<KvPermission>> {
-    let row = v1::KvRoleRow::decode(row).ok()?;
-    let permissions = row.permissions.into_iter();
-    permissions.map(KvPermission::from_wire).collect()
+    Stored::from_stored(v1::KvRoleRow::decode(row).ok()?.permissions).ok()
 }
 
 /// The auth settings that apply to all users.
@@ -244,4 +187,19 @@ impl AuthSettings {
             enabled_at: row.enabled_at,
         })
     }
+}
+
+stored_struct! {
+    KvPassword <=> v1::KvPassword { kind, rounds, salt, hash }
+    KvUser <=> v1::KvUserRow { no_password, password, roles, since }
+    KvPermission <=> v1::KvPermission { access, key, range_end }
+}
+
+stored_numbers! {
+    KvPasswordKind { Pbkdf2HmacSha512, Bcrypt }
+    KvAccess { Read, Write, ReadWrite }
+}
+
+stored_with! {
+    KvSecret => Bytes, "a secret", |secret| secret.0.clone(), |stored| Some(KvSecret(stored));
 }

@@ -63,13 +63,11 @@ impl KvHash {
     }
 
     /// The revision that is hashed.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
     /// The compacted revision when the computation started.
-    #[must_use]
     pub fn compacted(&self) -> Revision {
         self.compacted
     }

@@ -55,19 +55,16 @@ pub enum KvLeaseEvent {
 
 impl KvLeases {
     /// The revision of the table, which rises whenever a lease is granted or ends.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.rows.revision()
     }
 
     /// The number of leases. O(1).
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.rows.row_count() as u64
     }
 
     /// A lease by its id.
-    #[must_use]
     pub fn get(&self, lease: i64) -> Option<KvLease> {
         let row = self.rows.get(&key(lease))?;
         read(lease, row)

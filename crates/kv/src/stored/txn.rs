@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_format::v1;
 use quorate_format::v1::kv_compare::Operand;
 use quorate_format::v1::kv_op::Op;
 use quorate_format::v1::kv_result::Result as Kind;
-use quorate_state::{Row, stored_with};
+use quorate_state::stored::Stored;
+use quorate_state::{Row, stored_enum, stored_numbers, stored_struct, stored_with};
 use quorate_types::Revision;
 
 use crate::txn::{
@@ -17,153 +17,71 @@ use crate::txn::{
     KvRelation, KvResult, KvResultKind, KvTarget, KvTxn, KvTxnReply, KvTxnResult,
 };
 
-stored_with! {
-    KvTxn => v1::KvTxn, "a transaction", |txn| txn_to_stored(txn.clone()), txn_from_stored;
-    KvTxnReply => v1::KvReply, "a transaction result", |reply| reply_to_stored(reply.clone()), reply_from_stored;
+stored_struct! {
+    KvRange <=> v1::KvRange {
+        key, range_end, limit, revision, order, target, keys_only, count_only, min_mod_revision,
+        max_mod_revision, min_create_revision, max_create_revision
+    }
+    KvPut <=> v1::KvPut { key, value, lease, prev_kv, ignore_value, ignore_lease }
+    KvDelete <=> v1::KvDelete { key, range_end, prev_kv }
+    KvCompare <=> v1::KvCompare { key, range_end, relation, operand }
 }
 
-fn txn_to_stored(txn: KvTxn) -> v1::KvTxn {
-    let ops = |ops: Vec<KvOp>| ops.into_iter().map(op_to_stored).collect();
-    v1::KvTxn {
-        compares: txn.compares.into_iter().map(compare_to_stored).collect(),
-        success: ops(txn.success),
-        failure: ops(txn.failure),
+stored_enum! {
+    KvOp <=> Op {
+        Range(range) <=> Range(range);
+        Put(put) <=> Put(put);
+        Delete(delete) <=> Delete(delete);
+        Txn(txn) <=> Txn(txn);
     }
 }
 
-fn op_to_stored(op: KvOp) -> v1::KvOp {
-    let op = match op {
-        KvOp::Range(range) => Op::Range(v1::KvRange {
-            key: range.key,
-            range_end: range.range_end,
-            limit: range.limit,
-            revision: range.revision,
-            order: range.order as u32,
-            target: range.target as u32,
-            keys_only: range.keys_only,
-            count_only: range.count_only,
-            min_mod_revision: range.min_mod_revision,
-            max_mod_revision: range.max_mod_revision,
-            min_create_revision: range.min_create_revision,
-            max_create_revision: range.max_create_revision,
-        }),
-        KvOp::Put(put) => Op::Put(v1::KvPut {
-            key: put.key,
-            value: put.value,
-            lease: put.lease,
-            prev_kv: put.prev_kv,
-            ignore_value: put.ignore_value,
-            ignore_lease: put.ignore_lease,
-        }),
-        KvOp::Delete(delete) => Op::Delete(v1::KvDelete {
-            key: delete.key,
-            range_end: delete.range_end,
-            prev_kv: delete.prev_kv,
-        }),
-        KvOp::Txn(txn) => Op::Txn(txn_to_stored(txn)),
-    };
-    v1::KvOp { op: Some(op) }
+stored_enum! {
+    KvOperand <=> Operand {
+        Version(value) <=> Version(value);
+        Create(value) <=> Create(value);
+        Mod(value) <=> Mod(value);
+        Value(value) <=> Value(value);
+        Lease(value) <=> Lease(value);
+    }
 }
 
-fn compare_to_stored(compare: KvCompare) -> v1::KvCompare {
-    v1::KvCompare {
-        key: compare.key,
-        range_end: compare.range_end,
-        relation: compare.relation as u32,
-        operand: Some(match compare.operand {
-            KvOperand::Version(value) => Operand::Version(value),
-            KvOperand::Create(value) => Operand::Create(value),
-            KvOperand::Mod(value) => Operand::Mod(value),
-            KvOperand::Value(value) => Operand::Value(value),
-            KvOperand::Lease(value) => Operand::Lease(value),
-        }),
+stored_numbers! {
+    KvOrder { None, Ascend, Descend }
+    KvTarget { Key, Version, Create, Mod, Value }
+    KvRelation { Equal, Greater, Less, NotEqual }
+}
+
+stored_with! {
+    KvOp => v1::KvOp, "an operation",
+        |op| v1::KvOp { op: op.to_stored() }, |stored| Stored::from_stored(stored.op).ok();
+    KvTxn => v1::KvTxn, "a transaction", txn_to_stored, txn_from_stored;
+    KvTxnReply => v1::KvReply, "a transaction result", |reply| reply_to_stored(reply.clone()), reply_from_stored;
+}
+
+fn txn_to_stored(txn: &KvTxn) -> v1::KvTxn {
+    v1::KvTxn {
+        compares: txn.compares.to_stored(),
+        success: txn.success.to_stored(),
+        failure: txn.failure.to_stored(),
     }
 }
 
 fn txn_from_stored(txn: v1::KvTxn) -> Option<KvTxn> {
-    nested_txn_from_stored(txn, KV_NESTING_MAX)
-}
-
-fn nested_txn_from_stored(txn: v1::KvTxn, depth: usize) -> Option<KvTxn> {
-    let depth = depth.checked_sub(1)?;
-    let ops = |ops: Vec<v1::KvOp>| -> Option<Vec<_>> {
-        ops.into_iter().map(|op| op_from_stored(op, depth)).collect()
+    let txn = KvTxn {
+        compares: Stored::from_stored(txn.compares).ok()?,
+        success: Stored::from_stored(txn.success).ok()?,
+        failure: Stored::from_stored(txn.failure).ok()?,
     };
-    Some(KvTxn {
-        compares: txn
-            .compares
-            .into_iter()
-            .map(compare_from_stored)
-            .collect::<Option<_>>()?,
-        success: ops(txn.success)?,
-        failure: ops(txn.failure)?,
-    })
+    (depth(&txn) <= KV_NESTING_MAX).then_some(txn)
 }
 
-fn op_from_stored(op: v1::KvOp, depth: usize) -> Option<KvOp> {
-    Some(match op.op? {
-        Op::Range(range) => KvOp::Range(KvRange {
-            key: range.key,
-            range_end: range.range_end,
-            limit: range.limit,
-            revision: range.revision,
-            order: match range.order {
-                0 => KvOrder::None,
-                1 => KvOrder::Ascend,
-                2 => KvOrder::Descend,
-                _ => return None,
-            },
-            target: match range.target {
-                0 => KvTarget::Key,
-                1 => KvTarget::Version,
-                2 => KvTarget::Create,
-                3 => KvTarget::Mod,
-                4 => KvTarget::Value,
-                _ => return None,
-            },
-            keys_only: range.keys_only,
-            count_only: range.count_only,
-            min_mod_revision: range.min_mod_revision,
-            max_mod_revision: range.max_mod_revision,
-            min_create_revision: range.min_create_revision,
-            max_create_revision: range.max_create_revision,
-        }),
-        Op::Put(put) => KvOp::Put(KvPut {
-            key: put.key,
-            value: put.value,
-            lease: put.lease,
-            prev_kv: put.prev_kv,
-            ignore_value: put.ignore_value,
-            ignore_lease: put.ignore_lease,
-        }),
-        Op::Delete(delete) => KvOp::Delete(KvDelete {
-            key: delete.key,
-            range_end: delete.range_end,
-            prev_kv: delete.prev_kv,
-        }),
-        Op::Txn(txn) => KvOp::Txn(nested_txn_from_stored(txn, depth)?),
-    })
-}
-
-fn compare_from_stored(compare: v1::KvCompare) -> Option<KvCompare> {
-    Some(KvCompare {
-        key: compare.key,
-        range_end: compare.range_end,
-        relation: match compare.relation {
-            0 => KvRelation::Equal,
-            1 => KvRelation::Greater,
-            2 => KvRelation::Less,
-            3 => KvRelation::NotEqual,
-            _ => return None,
-        },
-        operand: match compare.operand? {
-            Operand::Version(value) => KvOperand::Version(value),
-            Operand::Create(value) => KvOperand::Create(value),
-            Operand::Mod(value) => KvOperand::Mod(value),
-            Operand::Value(value) => KvOperand::Value(value),
-            Operand::Lease(value) => KvOperand::Lease(value),
-        },
-    })
+fn depth(txn: &KvTxn) -> usize {
+    let nested = txn.success.iter().chain(&txn.failure).map(|op| match op {
+        KvOp::Txn(nested) => depth(nested),
+        _ => 0,
+    });
+    1 + nested.max().unwrap_or(0)
 }
 
 fn reply_to_stored(reply: KvTxnReply) -> v1::KvReply {
@@ -245,9 +163,8 @@ fn result_from_stored(result: v1::KvTxnResult) -> Option<KvTxnResult> {
 }
 
 fn row_from_stored(stored: v1::StoredRow) -> Option<KeyRow> {
-    let key: Bytes = stored.key;
     Some(KeyRow {
-        key,
+        key: stored.key,
         row: Arc::new(Row::from(stored.row?)),
     })
 }

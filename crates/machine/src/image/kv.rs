@@ -16,42 +16,34 @@ use crate::rejection::Rejection;
 use crate::reply::{Outcome, Reply};
 
 impl Image {
-    /// Reads a range, at the current revision or an older one.
-    ///
-    /// # Errors
-    /// A rejection if the revision is compacted or in the future.
+    /// Reads a range, at the current revision or an older one. It is rejected if the revision is compacted or
+    /// in the future.
     pub fn kv_range(&self, range: &KvRange) -> Result<KvRangeResult, Rejection> {
         Ok(self.state.kv.range(range)?)
     }
 
-    /// Evaluates a transaction that [only reads](KvTxn::is_read_only). The caller checks permissions.
-    ///
-    /// # Errors
-    /// A rejection if a range's revision is compacted or in the future.
+    /// Evaluates a transaction that [only reads](KvTxn::is_read_only). The caller checks permissions. It is
+    /// rejected if a range's revision is compacted or in the future.
     pub fn kv_read_txn(&self, txn: &KvTxn) -> Result<KvTxnReply, Rejection> {
         Ok(quorate_kv::read_txn(&self.state.kv, txn)?)
     }
 
     /// Whether a range is certain to visit at most `keys_max` keys. The check itself stops at that limit.
-    #[must_use]
     pub fn kv_range_is_short(&self, range: &KvRange, keys_max: usize) -> bool {
         self.state.kv.visit_range(range, keys_max).is_some()
     }
 
     /// Like [`Self::kv_range_is_short`], for a read-only transaction.
-    #[must_use]
     pub fn kv_txn_is_short(&self, txn: &KvTxn, keys_max: usize) -> bool {
         self.state.kv.visit_txn(txn, keys_max).is_some()
     }
 
     /// The size of what [`Self::kv_range`] would return. Scans the range, and allocates nothing for its rows.
-    #[must_use]
     pub fn kv_range_cost(&self, range: &KvRange) -> KvCost {
         self.state.kv.range_cost(range)
     }
 
     /// Like [`Self::kv_range_cost`], for [`Self::kv_read_txn`].
-    #[must_use]
     pub fn kv_txn_cost(&self, txn: &KvTxn) -> KvCost {
         self.state.kv.txn_cost(txn, 0)
     }
@@ -59,7 +51,6 @@ impl Image {
     /// Like [`Self::kv_range_cost`], for [`Self::complete`] on a transaction that was applied at `revision`.
     /// This is an estimate, because each operation saw a state between those before and after the
     /// transaction.
-    #[must_use]
     pub fn kv_applied_txn_cost(&self, txn: &KvTxn, revision: Revision) -> KvCost {
         let at = |revision| self.state.kv.txn_cost(txn, revision);
         at(revision.0.saturating_sub(1)).max(at(revision.0))
@@ -67,7 +58,6 @@ impl Image {
 
     /// Fills in the rows that were [too large to cache](KvReply::rows_omitted) in the outcome of `command`.
     /// Returns `None` if this state has not applied the command, or has compacted its revision.
-    #[must_use]
     pub fn complete(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
         match (command, outcome) {
             (Command::AsUser(_, command), outcome) => self.complete(command, outcome),
@@ -82,46 +72,38 @@ impl Image {
         }
     }
 
-    /// Starts hashing the keys at `revision`; 0 means the current revision.
-    ///
-    /// # Errors
-    /// A rejection if the revision is compacted or in the future.
+    /// Starts hashing the keys at `revision`; 0 means the current revision. It is rejected if the revision is
+    /// compacted or in the future.
     pub fn kv_hash(&self, revision: u64) -> Result<KvHash, Rejection> {
         Ok(self.state.kv.hash(revision)?)
     }
 
     /// The approximate memory size of the keys and all their readable versions, in bytes. O(1).
-    #[must_use]
     pub fn kv_bytes(&self) -> u64 {
         self.state.kv.bytes()
     }
 
     /// The number of keys. O(1).
-    #[must_use]
     pub fn kv_key_count(&self) -> u64 {
         self.state.kv.rows().row_count() as u64
     }
 
     /// The current revision of the etcd store.
-    #[must_use]
     pub fn kv_revision(&self) -> Revision {
         self.state.kv.revision()
     }
 
     /// The etcd leases. The returned table keeps no other part of the image in memory.
-    #[must_use]
     pub fn kv_leases(&self) -> KvLeases {
         self.state.kv.lease_table().clone()
     }
 
     /// The revision of the lease table, which rises whenever a lease is granted or ends.
-    #[must_use]
     pub fn kv_lease_revision(&self) -> Revision {
         self.state.kv.lease_table().revision()
     }
 
     /// A lease by its id.
-    #[must_use]
     pub fn kv_lease(&self, lease: i64) -> Option<KvLease> {
         self.state.kv.lease_table().get(lease)
     }
@@ -132,16 +114,12 @@ impl Image {
     }
 
     /// The etcd users and roles.
-    #[must_use]
     pub fn kv_auth(&self) -> &KvAuth {
         self.state.kv.auth()
     }
 
     /// Checks that the caller, who may be anonymous, has a permission. Every request is allowed while
-    /// authentication is disabled.
-    ///
-    /// # Errors
-    /// The rule that denies the request.
+    /// authentication is disabled. Returns the rule that denies it.
     pub fn kv_permits(
         &self,
         caller: Option<&KvCaller>,
@@ -151,23 +129,18 @@ impl Image {
     }
 
     /// The compacted revision, which is the oldest that can be read; 0 before the first compaction.
-    #[must_use]
     pub fn kv_compacted(&self) -> Revision {
         self.state.kv.compacted()
     }
 
     /// The first revision whose changes are available, at most one above [`Self::kv_compacted`]. It is lower
     /// while this replica still has recently compacted changes for watchers that were about to read them.
-    #[must_use]
     pub fn kv_history_floor(&self) -> Revision {
         self.state.kv.history_floor()
     }
 
     /// All changes from revision `from` on, in order; none if `from` is in the future. The iterator does not
-    /// borrow the image.
-    ///
-    /// # Errors
-    /// [`Compacted`] names [`Self::kv_history_floor`] when `from` lies below it.
+    /// borrow the image. Fails if `from` is below [`Self::kv_history_floor`].
     pub fn kv_history(
         &self,
         from: Revision,
@@ -176,13 +149,11 @@ impl Image {
     }
 
     /// The alarms that clients have raised, ascending.
-    #[must_use]
     pub fn kv_alarms(&self) -> Vec<KvAlarm> {
         quorate_kv::active_alarms(&self.state.metadata().rows)
     }
 
     /// The pending members, ascending by node id. Some may have started already.
-    #[must_use]
     pub fn pending_members(&self) -> Vec<PendingMember> {
         quorate_kv::pending_members(&self.state.metadata().rows)
     }

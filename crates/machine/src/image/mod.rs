@@ -76,20 +76,17 @@ impl Image {
     }
 
     /// Index of the last entry that the image includes; `None` before the first.
-    #[must_use]
     pub fn position(&self) -> Option<Index> {
         self.state.position
     }
 
     /// The digest of everything that replicas must agree on at this position. O(1).
-    #[must_use]
     pub fn digest(&self) -> u128 {
         digest::state(&self.state)
     }
 
     /// The digest without the log position and log time. A cluster restored from a backup has the backup's
     /// content digest until its state changes. O(1).
-    #[must_use]
     pub fn content_digest(&self) -> u128 {
         digest::content(&self.state)
     }
@@ -101,7 +98,6 @@ impl Image {
     }
 
     /// The number of objects of each kind. O(1).
-    #[must_use]
     pub fn counts(&self) -> Counts {
         let State {
             coordinator,
@@ -129,13 +125,11 @@ impl Image {
 /// Request ids, feature levels and snapshots.
 impl Image {
     /// Whether a client is registered.
-    #[must_use]
     pub fn is_registered(&self, client: ClientId) -> bool {
         self.state.clients.get(client).is_some()
     }
 
     /// The cached result of a request; `None` if there is none, or the client has acknowledged it.
-    #[must_use]
     pub fn cached_result(&self, client: ClientId, sequence: u64) -> Option<Outcome> {
         decode_outcome(self.state.clients.get(client)?.results.get(&sequence)?)
     }
@@ -143,7 +137,6 @@ impl Image {
     /// The clients that the leader should evict: those idle for too long in log time, and the least recently
     /// used above the limit. Returns no more than one command may evict. Scans all clients, so do not call it
     /// for every entry.
-    #[must_use]
     pub fn clients_to_evict(&self) -> Vec<IdleClient> {
         self.state.clients.to_evict(self.state.metadata().log_time)
     }

@@ -18,7 +18,6 @@ use quorate_state::stored_enum;
 use crate::reply::{Outcome, Reply};
 
 /// Encodes an outcome. The result is never empty.
-#[must_use]
 pub fn encode_outcome(outcome: &Outcome) -> Bytes {
     let stored = match outcome {
         Ok(reply) => Stored::<StoredOutcome>::to_stored(reply),
@@ -33,7 +32,6 @@ pub fn encode_outcome(outcome: &Outcome) -> Bytes {
 }
 
 /// Decodes an outcome. Returns `None` if the bytes are invalid, or a newer release wrote them.
-#[must_use]
 pub fn decode_outcome(bytes: &[u8]) -> Option<Outcome> {
     Some(match v1::Answer::decode(bytes).ok()?.outcome? {
         StoredOutcome::Refusal(rejection) => Err(rejection::from_stored(rejection)?),

@@ -18,87 +18,57 @@ use quorate_types::{ClientId, Epoch, LogTime, Revision};
 use super::*;
 use crate::rejection::Rejection;
 
+/// A list of values of different types, each converted with `Into`.
+macro_rules! convert {
+    ($($value:expr;)+) => { vec![$($value.into()),+] };
+}
+
 fn replies() -> Vec<Reply> {
     let shard = Shard {
         virtual_channel: "q-dml_0_2v0".into(),
         physical_channel: "q-dml_0".into(),
     };
-    vec![
-        Reply::Coordinator(CoordinatorReply::DatabaseCreated { id: DatabaseId(2) }),
-        Reply::Coordinator(CoordinatorReply::DatabaseDropped { existed: true }),
-        Reply::Coordinator(CoordinatorReply::DatabaseAltered),
-        Reply::Coordinator(CoordinatorReply::CollectionCreated {
-            id: CollectionId(3),
-            shards: vec![shard],
-        }),
-        Reply::Coordinator(CoordinatorReply::CollectionDropped { existed: false }),
-        Reply::Coordinator(CoordinatorReply::CollectionAltered),
-        Reply::Coordinator(CoordinatorReply::CollectionRenamed),
-        Reply::Coordinator(CoordinatorReply::PartitionCreated { id: PartitionId(4) }),
-        Reply::Coordinator(CoordinatorReply::PartitionDropped { existed: true }),
-        Reply::Coordinator(CoordinatorReply::AliasCreated),
-        Reply::Coordinator(CoordinatorReply::AliasDropped { existed: true }),
-        Reply::Coordinator(CoordinatorReply::AliasAltered),
-        Reply::Coordinator(CoordinatorReply::IdsAllocated {
-            first: 5,
-            count: u64::MAX,
-        }),
-        Reply::Coordinator(CoordinatorReply::SessionOpened {
-            session: LeaseId(6),
-            epoch: Epoch(7),
-            replaced: None,
-        }),
-        Reply::Coordinator(CoordinatorReply::SessionOpened {
-            session: LeaseId(6),
-            epoch: Epoch(7),
-            replaced: Some(LeaseId(5)),
-        }),
-        Reply::Coordinator(CoordinatorReply::SessionClosed),
-        Reply::LeasesExpired { count: 2 },
-        Reply::ClientRegistered,
-        Reply::ClientsEvicted { count: 1 },
-        Reply::FeatureLevelRaised { level: 2 },
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::Loaded { replicas: 2 })),
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::Released { existed: true })),
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::ResourceGroupCreated)),
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::ResourceGroupDropped {
-            existed: true,
-        })),
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::NodeTransferred)),
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::ReplicasTransferred)),
-        Reply::Coordinator(CoordinatorReply::Query(QueryReply::BalancePaused {
-            paused: true,
-        })),
-        Reply::Coordinator(CoordinatorReply::Index(IndexReply::Created { id: IndexId(8) })),
-        Reply::Coordinator(CoordinatorReply::Index(IndexReply::Altered)),
-        Reply::Coordinator(CoordinatorReply::Index(IndexReply::Dropped { existed: true })),
-        Reply::Kv(KvReply::Txn(kv_reply())),
-        Reply::Kv(KvReply::Compacted { revision: 9 }),
-        Reply::Kv(KvReply::LeaseGranted {
-            revision: Revision(9),
-        }),
-        Reply::Kv(KvReply::LeaseRevoked {
-            revision: Revision(9),
-        }),
-        Reply::Kv(KvReply::AuthChanged {
-            revision: Revision(9),
-        }),
-        Reply::Kv(KvReply::AlarmSet { was_active: true }),
-        Reply::Coordinator(CoordinatorReply::Role(RoleStatus {
-            token: 7,
-            holds: true,
-            stop_requested: true,
-            revoked: true,
-        })),
-        Reply::Kv(KvReply::PendingMemberChanged {
-            node: quorate_types::NodeId(7),
-            existed: true,
-        }),
-        Reply::Coordinator(CoordinatorReply::TimestampsReserved {
-            from_ms: 7,
-            until_ms: 9,
-        }),
-    ]
+    convert! {
+        CoordinatorReply::DatabaseCreated { id: DatabaseId(2) };
+        CoordinatorReply::DatabaseDropped { existed: true };
+        CoordinatorReply::DatabaseAltered;
+        CoordinatorReply::CollectionCreated { id: CollectionId(3), shards: vec![shard] };
+        CoordinatorReply::CollectionDropped { existed: false };
+        CoordinatorReply::CollectionAltered;
+        CoordinatorReply::CollectionRenamed;
+        CoordinatorReply::PartitionCreated { id: PartitionId(4) };
+        CoordinatorReply::PartitionDropped { existed: true };
+        CoordinatorReply::AliasCreated;
+        CoordinatorReply::AliasDropped { existed: true };
+        CoordinatorReply::AliasAltered;
+        CoordinatorReply::IdsAllocated { first: 5, count: u64::MAX };
+        CoordinatorReply::SessionOpened { session: LeaseId(6), epoch: Epoch(7), replaced: None };
+        CoordinatorReply::SessionOpened { session: LeaseId(6), epoch: Epoch(7), replaced: Some(LeaseId(5)) };
+        CoordinatorReply::SessionClosed;
+        Reply::LeasesExpired { count: 2 };
+        Reply::ClientRegistered;
+        Reply::ClientsEvicted { count: 1 };
+        Reply::FeatureLevelRaised { level: 2 };
+        CoordinatorReply::Query(QueryReply::Loaded { replicas: 2 });
+        CoordinatorReply::Query(QueryReply::Released { existed: true });
+        CoordinatorReply::Query(QueryReply::ResourceGroupCreated);
+        CoordinatorReply::Query(QueryReply::ResourceGroupDropped { existed: true });
+        CoordinatorReply::Query(QueryReply::NodeTransferred);
+        CoordinatorReply::Query(QueryReply::ReplicasTransferred);
+        CoordinatorReply::Query(QueryReply::BalancePaused { paused: true });
+        CoordinatorReply::Index(IndexReply::Created { id: IndexId(8) });
+        CoordinatorReply::Index(IndexReply::Altered);
+        CoordinatorReply::Index(IndexReply::Dropped { existed: true });
+        KvReply::Txn(kv_reply());
+        KvReply::Compacted { revision: 9 };
+        KvReply::LeaseGranted { revision: Revision(9) };
+        KvReply::LeaseRevoked { revision: Revision(9) };
+        KvReply::AuthChanged { revision: Revision(9) };
+        KvReply::AlarmSet { was_active: true };
+        CoordinatorReply::Role(RoleStatus { token: 7, holds: true, stop_requested: true, revoked: true });
+        KvReply::PendingMemberChanged { node: quorate_types::NodeId(7), existed: true };
+        CoordinatorReply::TimestampsReserved { from_ms: 7, until_ms: 9 };
+    }
 }
 
 /// A reply with each kind of result, and a nested transaction.
@@ -149,195 +119,108 @@ fn rejections() -> Vec<Rejection> {
     let name = || String::from("n");
     let database = || String::from("d");
     let collection = || String::from("c");
-    let mut all = vec![
-        Rejection::from(InvalidParameter::new(
-            "p",
-            ParameterRule::Range {
-                min: 1,
-                max: u64::MAX,
-            },
-        )),
-        Rejection::from(InvalidParameter::new("p", ParameterRule::TooLong { max: 9 })),
-        Rejection::from(InvalidParameter::new("p", ParameterRule::TooMany { max: 9 })),
-        Rejection::Coordinator(CoordinatorRejection::DatabaseNotFound { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::DatabaseExists { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::DatabaseNotEmpty { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::DatabaseIsDefault),
-        Rejection::Coordinator(CoordinatorRejection::DatabaseLimit),
-        Rejection::Coordinator(CoordinatorRejection::CollectionNotFound {
-            database: database(),
-            name: name(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::CollectionIdNotFound { id: CollectionId(9) }),
-        Rejection::Coordinator(CoordinatorRejection::CollectionExists {
-            database: database(),
-            name: name(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::CollectionLimit),
-        Rejection::Coordinator(CoordinatorRejection::PartitionLimit {
-            collection: collection(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::CapacityLimit),
-        Rejection::Coordinator(CoordinatorRejection::AliasNotFound {
-            database: database(),
-            name: name(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::AliasExists {
-            database: database(),
-            name: name(),
-            collection: collection(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::AliasCollectionConflict {
-            database: database(),
-            name: name(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::AliasLimit {
-            collection: collection(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SessionNotFound {
-            session: LeaseId(1),
-            epoch: Epoch(2),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SessionFenced {
-            session: LeaseId(1),
-            epoch: Epoch(2),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SessionLimit),
-        Rejection::Coordinator(CoordinatorRejection::WorkerNotFound { id: WorkerId(7) }),
-        Rejection::Coordinator(CoordinatorRejection::PartitionNotFound {
-            collection: collection(),
-            name: name(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::CollectionNotLoaded {
-            collection: collection(),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::ReplicasTooFew {
-            collection: collection(),
-            resource_group: name(),
-            replicas: 3,
-        }),
-        Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound {
-            collection: collection(),
-            id: QueryReplicaId(4),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::ResourceGroupNotFound { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::ResourceGroupExists { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::ResourceGroupNotEmpty { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::ResourceGroupIsDefault),
-        Rejection::Coordinator(CoordinatorRejection::ResourceGroupLimit),
-        Rejection::Coordinator(CoordinatorRejection::QueryNodeNotFound { name: name() }),
-        Rejection::Coordinator(CoordinatorRejection::TransferredNodeLimit),
-        Rejection::Coordinator(CoordinatorRejection::SegmentNotFound {
-            collection: CollectionId(1),
-            segment: SegmentId(2),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::ChannelNotFound {
-            collection: CollectionId(1),
-            shard: 2,
-        }),
-        Rejection::Coordinator(CoordinatorRejection::ChannelNotHeld {
-            collection: CollectionId(1),
-            shard: 2,
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SegmentState {
-            segment: SegmentId(1),
-            is: SegmentState::Growing,
-            wanted: SegmentState::Flushed,
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SegmentAssigned {
-            segment: SegmentId(1),
-            until: LogTime(2),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SegmentBehind {
-            segment: SegmentId(1),
-            checkpoint: u64::MAX,
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SegmentChanged {
-            segment: SegmentId(1),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SegmentExists {
-            segment: SegmentId(1),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::SegmentBinlogLimit {
-            segment: SegmentId(1),
-        }),
-        Rejection::Coordinator(CoordinatorRejection::IndexNotFound {
-            collection: collection(),
-            name: name(),
-        }),
-        Rejection::ClientUnknown {
-            client: ClientId(u128::MAX),
-        },
-        Rejection::RequestBelowFloor {
-            sequence: 1,
-            floor: 2,
-        },
-        Rejection::ClientResultsLimit,
-        Rejection::ClientLimit,
-        Rejection::FeatureLevel { needs: 2, has: 1 },
-        Rejection::Kv(KvRejection::Compacted { floor: 7 }),
-        Rejection::Kv(KvRejection::FutureRevision { revision: 7 }),
-        Rejection::Kv(KvRejection::KeyNotFound),
-        Rejection::Kv(KvRejection::LeaseNotFound { lease: -7 }),
-        Rejection::Kv(KvRejection::LeaseExists { lease: -7 }),
-        Rejection::Kv(KvRejection::LeaseLimit),
-        Rejection::Kv(KvRejection::Alarm {
-            kind: KvAlarmKind::Corrupt,
-        }),
-    ];
-    for kind in NameKind::ALL {
-        all.extend(NameRule::ALL.iter().map(|rule| {
-            Rejection::Coordinator(CoordinatorRejection::InvalidName {
-                kind: *kind,
+    let mut all: Vec<Rejection> = convert! {
+        InvalidParameter::new("p", ParameterRule::Range { min: 1, max: u64::MAX });
+        InvalidParameter::new("p", ParameterRule::TooLong { max: 9 });
+        InvalidParameter::new("p", ParameterRule::TooMany { max: 9 });
+        CoordinatorRejection::DatabaseNotFound { name: name() };
+        CoordinatorRejection::DatabaseExists { name: name() };
+        CoordinatorRejection::DatabaseNotEmpty { name: name() };
+        CoordinatorRejection::DatabaseIsDefault;
+        CoordinatorRejection::DatabaseLimit;
+        CoordinatorRejection::CollectionNotFound { database: database(), name: name() };
+        CoordinatorRejection::CollectionIdNotFound { id: CollectionId(9) };
+        CoordinatorRejection::CollectionExists { database: database(), name: name() };
+        CoordinatorRejection::CollectionLimit;
+        CoordinatorRejection::PartitionLimit { collection: collection() };
+        CoordinatorRejection::CapacityLimit;
+        CoordinatorRejection::AliasNotFound { database: database(), name: name() };
+        CoordinatorRejection::AliasExists { database: database(), name: name(), collection: collection() };
+        CoordinatorRejection::AliasCollectionConflict { database: database(), name: name() };
+        CoordinatorRejection::AliasLimit { collection: collection() };
+        CoordinatorRejection::SessionNotFound { session: LeaseId(1), epoch: Epoch(2) };
+        CoordinatorRejection::SessionFenced { session: LeaseId(1), epoch: Epoch(2) };
+        CoordinatorRejection::SessionLimit;
+        CoordinatorRejection::WorkerNotFound { id: WorkerId(7) };
+        CoordinatorRejection::PartitionNotFound { collection: collection(), name: name() };
+        CoordinatorRejection::CollectionNotLoaded { collection: collection() };
+        CoordinatorRejection::ReplicasTooFew { collection: collection(), resource_group: name(), replicas: 3 };
+        CoordinatorRejection::ReplicaNotFound { collection: collection(), id: QueryReplicaId(4) };
+        CoordinatorRejection::ResourceGroupNotFound { name: name() };
+        CoordinatorRejection::ResourceGroupExists { name: name() };
+        CoordinatorRejection::ResourceGroupNotEmpty { name: name() };
+        CoordinatorRejection::ResourceGroupIsDefault;
+        CoordinatorRejection::ResourceGroupLimit;
+        CoordinatorRejection::QueryNodeNotFound { name: name() };
+        CoordinatorRejection::TransferredNodeLimit;
+        CoordinatorRejection::SegmentNotFound { collection: CollectionId(1), segment: SegmentId(2) };
+        CoordinatorRejection::ChannelNotFound { collection: CollectionId(1), shard: 2 };
+        CoordinatorRejection::ChannelNotHeld { collection: CollectionId(1), shard: 2 };
+        CoordinatorRejection::SegmentState { segment: SegmentId(1), is: SegmentState::Growing, wanted: SegmentState::Flushed };
+        CoordinatorRejection::SegmentAssigned { segment: SegmentId(1), until: LogTime(2) };
+        CoordinatorRejection::SegmentBehind { segment: SegmentId(1), checkpoint: u64::MAX };
+        CoordinatorRejection::SegmentChanged { segment: SegmentId(1) };
+        CoordinatorRejection::SegmentExists { segment: SegmentId(1) };
+        CoordinatorRejection::SegmentBinlogLimit { segment: SegmentId(1) };
+        CoordinatorRejection::IndexNotFound { collection: collection(), name: name() };
+        Rejection::ClientUnknown { client: ClientId(u128::MAX) };
+        Rejection::RequestBelowFloor { sequence: 1, floor: 2 };
+        Rejection::ClientResultsLimit;
+        Rejection::ClientLimit;
+        Rejection::FeatureLevel { needs: 2, has: 1 };
+        KvRejection::Compacted { floor: 7 };
+        KvRejection::FutureRevision { revision: 7 };
+        KvRejection::KeyNotFound;
+        KvRejection::LeaseNotFound { lease: -7 };
+        KvRejection::LeaseExists { lease: -7 };
+        KvRejection::LeaseLimit;
+        KvRejection::Alarm { kind: KvAlarmKind::Corrupt };
+    };
+    for &kind in NameKind::ALL {
+        all.extend(for_each(NameRule::ALL, |rule| {
+            CoordinatorRejection::InvalidName {
+                kind,
                 name: name(),
-                rule: *rule,
-            })
+                rule,
+            }
         }));
     }
-    all.extend(SchemaRule::ALL.iter().map(|rule| {
-        Rejection::Coordinator(CoordinatorRejection::InvalidSchema {
-            field: name(),
-            rule: *rule,
-        })
+    all.extend(for_each(SchemaRule::ALL, |rule| {
+        CoordinatorRejection::InvalidSchema { field: name(), rule }
     }));
-    all.extend(IndexRule::ALL.iter().map(|rule| {
-        Rejection::Coordinator(CoordinatorRejection::InvalidIndex {
-            name: name(),
-            rule: *rule,
-        })
+    all.extend(for_each(IndexRule::ALL, |rule| {
+        CoordinatorRejection::InvalidIndex { name: name(), rule }
     }));
-    all.extend(IndexConflict::ALL.iter().map(|why| {
-        Rejection::Coordinator(CoordinatorRejection::IndexExists {
+    all.extend(for_each(IndexConflict::ALL, |why| {
+        CoordinatorRejection::IndexExists {
             collection: collection(),
             name: name(),
-            why: *why,
-        })
+            why,
+        }
     }));
-    all.extend(
-        KvAuthRule::ALL
-            .iter()
-            .map(|rule| Rejection::Kv(KvRejection::Auth { rule: *rule })),
-    );
-    all.extend(
-        ShapeRule::ALL
-            .iter()
-            .map(|rule| Rejection::from(InvalidParameter::shape("p", *rule))),
-    );
-    all.extend(AliasConflict::ALL.iter().map(|why| {
-        Rejection::Coordinator(CoordinatorRejection::CollectionAliasConflict {
+    all.extend(for_each(KvAuthRule::ALL, |rule| rule));
+    all.extend(for_each(ShapeRule::ALL, |rule| {
+        InvalidParameter::shape("p", rule)
+    }));
+    all.extend(for_each(AliasConflict::ALL, |why| {
+        CoordinatorRejection::CollectionAliasConflict {
             database: database(),
             name: name(),
-            why: *why,
-        })
+            why,
+        }
     }));
-    all.extend(FixedPartition::ALL.iter().map(|why| {
-        Rejection::Coordinator(CoordinatorRejection::PartitionFixed {
+    all.extend(for_each(FixedPartition::ALL, |why| {
+        CoordinatorRejection::PartitionFixed {
             collection: collection(),
             name: name(),
-            why: *why,
-        })
+            why,
+        }
     }));
     all
+}
+
+fn for_each<C: Copy, R: Into<Rejection>>(codes: &[C], reject: impl Fn(C) -> R) -> Vec<Rejection> {
+    codes.iter().map(|code| reject(*code).into()).collect()
 }
 
 #[test]

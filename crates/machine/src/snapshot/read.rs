@@ -206,10 +206,10 @@ impl Reader {
                 .clients
                 .into_iter()
                 .try_for_each(|client| self.take_client(&client)),
-            Record::Answers(answers) => answers
+            Record::Answers(results) => results
                 .answers
                 .into_iter()
-                .try_for_each(|answer| self.take_result(answer)),
+                .try_for_each(|result| self.take_result(result)),
             Record::Retired(retired) => {
                 for id in retired.clients {
                     self.clients.retire(client_id(&id)?);
@@ -303,7 +303,7 @@ impl Reader {
         if !self.clients.insert_result(key.0, key.1, stored.answer) {
             return Err("a cached result for an unknown client");
         }
-        self.sum.answers += 1;
+        self.sum.results += 1;
         Ok(())
     }
 

@@ -16,7 +16,7 @@ pub(crate) struct StreamChecksum {
     pub(crate) rows: u64,
     pub(crate) changes: u64,
     pub(crate) clients: u64,
-    pub(crate) answers: u64,
+    pub(crate) results: u64,
     hash: Xxh3,
 }
 
@@ -36,7 +36,7 @@ impl StreamChecksum {
             rows: self.rows,
             changes: self.changes,
             clients: self.clients,
-            answers: self.answers,
+            answers: self.results,
         }
     }
 }

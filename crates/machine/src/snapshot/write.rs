@@ -46,7 +46,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         changes,
         clients: state.clients.clone(),
         client: None,
-        answer: None,
+        result: None,
         retired: 0,
         stage: Stage::Header,
         sum: StreamChecksum::default(),
@@ -161,7 +161,7 @@ struct Writer {
     /// The last client that was written.
     client: Option<ClientId>,
     /// The last cached result that was written.
-    answer: Option<(ClientId, u64)>,
+    result: Option<(ClientId, u64)>,
     /// The number of evicted clients that were written.
     retired: usize,
 }
@@ -249,37 +249,37 @@ impl Writer {
 
     fn next_results_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
-        while let Some((id, sequence, answer)) = self.next_result() {
-            if !batch.try_reserve(32 + answer.len()) {
+        while let Some((id, sequence, result)) = self.next_result() {
+            if !batch.try_reserve(32 + result.len()) {
                 break;
             }
             batch.items.push(v1::StoredAnswer {
                 client: id.to_stored(),
                 sequence,
-                answer,
+                answer: result,
             });
-            self.answer = Some((id, sequence));
-            self.sum.answers += 1;
+            self.result = Some((id, sequence));
+            self.sum.results += 1;
         }
-        let answers = batch.finish()?;
-        Some(Record::Answers(v1::SnapshotAnswers { answers }))
+        let results = batch.finish()?;
+        Some(Record::Answers(v1::SnapshotAnswers { answers: results }))
     }
 
     fn next_result(&self) -> Option<(ClientId, u64, Bytes)> {
         let clients = &self.clients;
-        if let Some((id, last)) = self.answer {
+        if let Some((id, last)) = self.result {
             let rest = (Bound::Excluded(last), Bound::Unbounded);
             let next = clients
                 .get(id)
                 .and_then(|client| client.results.range(rest).next());
-            if let Some((sequence, answer)) = next {
-                return Some((id, *sequence, answer.clone()));
+            if let Some((sequence, result)) = next {
+                return Some((id, *sequence, result.clone()));
             }
         }
-        let mut after = self.answer.map(|(id, _)| id);
+        let mut after = self.result.map(|(id, _)| id);
         while let Some((id, client)) = clients.next_after(after) {
-            if let Some((sequence, answer)) = client.results.get_min() {
-                return Some((id, *sequence, answer.clone()));
+            if let Some((sequence, result)) = client.results.get_min() {
+                return Some((id, *sequence, result.clone()));
             }
             after = Some(id);
         }

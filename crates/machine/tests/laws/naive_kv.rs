@@ -68,12 +68,11 @@ impl NaiveKv {
     }
 
     fn grant(&mut self, lease: i64) -> Outcome {
-        match self.leases.insert(lease) {
-            true => Ok(Reply::Kv(KvReply::LeaseGranted {
-                revision: Revision(self.revision()),
-            })),
-            false => Err(Rejection::Kv(KvRejection::LeaseExists { lease })),
+        if !self.leases.insert(lease) {
+            return Err(KvRejection::LeaseExists { lease }.into());
         }
+        let revision = Revision(self.revision());
+        Ok(KvReply::LeaseGranted { revision }.into())
     }
 
     fn revoke(&mut self, lease: i64) -> Outcome {

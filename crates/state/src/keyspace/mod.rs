@@ -3,7 +3,7 @@
 //! A commit creates one revision, with its changes in write order, unless it changes nothing. Cloning is
 //! O(1), and so is the digest update for each changed row.
 //!
-//! Keys and values are opaque bytes here; [`crate::table`] gives them types. The etcd store
+//! Keys and values are opaque bytes here; a [`Table`](crate::Table) gives them types. The etcd store
 //! uses separate keyspaces, each with its own revision and history. They store their rows differently from
 //! the metadata (`storage`).
 

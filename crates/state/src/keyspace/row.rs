@@ -112,7 +112,6 @@ pub struct ChangeSet {
 
 impl ChangeSet {
     /// The size of the keys and values in the changes, in bytes.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum()
     }

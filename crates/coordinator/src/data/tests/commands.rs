@@ -1,7 +1,7 @@
 //! Table tests of single commands: the setup, the command, and the expected outcome.
 
 use super::*;
-use crate::fixture::check_from;
+use crate::fixture::check_with_assignments as check;
 use crate::fixture::{drop_named, format_outcome};
 
 #[test]
@@ -13,103 +13,97 @@ fn space_is_reserved_for_rows() {
         rows: 1,
     };
     let many = |count| vec![wanted_rows(0, 1); count];
-    check_from(
-        &Log::at_level(feature::WORK),
-        vec![
-            (
-                "the first ones open a segment, those of another shard another one",
-                setup(),
-                assign([wanted_rows(0, 10), wanted_rows(1, 5), wanted_rows(0, 1)]),
-                "Data(Assigned { until: LogTime(2004), rows: [\
+    check(vec![
+        (
+            "the first ones open a segment, those of another shard another one",
+            setup(),
+            assign([wanted_rows(0, 10), wanted_rows(1, 5), wanted_rows(0, 1)]),
+            "Data(Assigned { until: LogTime(2004), rows: [\
              AssignedRows { wanted: 0, segment: SegmentId(5), rows: 10 }, \
              AssignedRows { wanted: 1, segment: SegmentId(6), rows: 5 }, \
              AssignedRows { wanted: 2, segment: SegmentId(5), rows: 1 }] })",
-            ),
-            (
-                "what does not fit goes into the next one",
-                after([assign([wanted_rows(0, 8_000)])]),
-                assign([wanted_rows(0, 200)]),
-                "Data(Assigned { until: LogTime(2005), rows: [\
+        ),
+        (
+            "what does not fit goes into the next one",
+            after([assign([wanted_rows(0, 8_000)])]),
+            assign([wanted_rows(0, 200)]),
+            "Data(Assigned { until: LogTime(2005), rows: [\
              AssignedRows { wanted: 0, segment: SegmentId(5), rows: 192 }, \
              AssignedRows { wanted: 0, segment: SegmentId(6), rows: 8 }] })",
-            ),
-            (
-                "unknown collections, partitions and shards get nothing",
-                setup(),
-                assign([
-                    elsewhere(9, 3, 0),
-                    elsewhere(2, 9, 0),
-                    elsewhere(2, 3, 2),
-                    wanted_rows(0, 1),
-                ]),
-                "Data(Assigned { until: LogTime(2004), rows: [\
+        ),
+        (
+            "unknown collections, partitions and shards get nothing",
+            setup(),
+            assign([
+                elsewhere(9, 3, 0),
+                elsewhere(2, 9, 0),
+                elsewhere(2, 3, 2),
+                wanted_rows(0, 1),
+            ]),
+            "Data(Assigned { until: LogTime(2004), rows: [\
              AssignedRows { wanted: 3, segment: SegmentId(5), rows: 1 }] })",
-            ),
-            (
-                "no rows",
-                setup(),
-                assign([wanted_rows(0, 0)]),
-                "the parameter wanted.rows must be from 1 to 65536",
-            ),
-            (
-                "too many rows",
-                setup(),
-                assign([wanted_rows(0, 65_537)]),
-                "the parameter wanted.rows must be from 1 to 65536",
-            ),
-            (
-                "too many requests",
-                setup(),
-                assign(many(257)),
-                "the parameter wanted has more than 256 entries",
-            ),
-        ],
-    );
+        ),
+        (
+            "no rows",
+            setup(),
+            assign([wanted_rows(0, 0)]),
+            "the parameter wanted.rows must be from 1 to 65536",
+        ),
+        (
+            "too many rows",
+            setup(),
+            assign([wanted_rows(0, 65_537)]),
+            "the parameter wanted.rows must be from 1 to 65536",
+        ),
+        (
+            "too many requests",
+            setup(),
+            assign(many(257)),
+            "the parameter wanted has more than 256 entries",
+        ),
+    ]);
 }
 
 #[test]
 fn flush_seals_segments() {
-    check_from(
-        &Log::at_level(feature::WORK),
-        vec![
-            (
-                "all of a collection",
-                after([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]),
-                flush(&[]),
-                "Data(Flushing { until: SegmentId(6) })",
-            ),
-            (
-                "one that is sealed already",
-                after([assign([wanted_rows(0, 1)]), flush(&[A])]),
-                flush(&[A]),
-                "Data(Flushing { until: SegmentId(5) })",
-            ),
-            (
-                "one that is not there",
-                setup(),
-                flush(&[A]),
-                "there is no segment 5 in collection 2; it may have been dropped and purged",
-            ),
-            (
-                "of no collection",
-                after([drop_named("books")]),
-                flush(&[]),
-                "there is no collection with id 2",
-            ),
-            (
-                "too many",
-                setup(),
-                flush(&[A; 257]),
-                "the parameter segments has more than 256 entries",
-            ),
-            (
-                "everything",
-                setup(),
-                Command::Data(DataCommand::FlushAll),
-                "Data(Flushing { until: SegmentId(4) })",
-            ),
-        ],
-    );
+    check(vec![
+        (
+            "all of a collection",
+            after([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]),
+            flush(&[]),
+            "Data(Flushing { until: SegmentId(6) })",
+        ),
+        (
+            "one that is sealed already",
+            after([assign([wanted_rows(0, 1)]), flush(&[A])]),
+            flush(&[A]),
+            "Data(Flushing { until: SegmentId(5) })",
+        ),
+        (
+            "one that is not there",
+            setup(),
+            flush(&[A]),
+            "there is no segment 5 in collection 2; it may have been dropped and purged",
+        ),
+        (
+            "of no collection",
+            after([drop_named("books")]),
+            flush(&[]),
+            "there is no collection with id 2",
+        ),
+        (
+            "too many",
+            setup(),
+            flush(&[A; 257]),
+            "the parameter segments has more than 256 entries",
+        ),
+        (
+            "everything",
+            setup(),
+            Command::Data(DataCommand::FlushAll),
+            "Data(Flushing { until: SegmentId(4) })",
+        ),
+    ]);
 }
 
 #[test]
@@ -124,107 +118,104 @@ fn only_the_channel_holder_can_report_on_its_segments() {
     nameless.binlogs[0].id = 0;
     let mut wide = rows();
     wide.binlogs[0].files = vec![wide.binlogs[0].files[0]; 73];
-    check_from(
-        &Log::at_level(feature::WORK),
-        vec![
-            (
-                "the channel's holder",
-                grown(),
-                save(rows()),
-                "Data(Saved { gone: [] })",
-            ),
-            (
-                "a channel that it does not hold",
-                grown(),
-                save_as(SESSION, EPOCH, 1, saved(B, 9, &[binlog(50, 10)], None)),
-                "the worker is not assigned the channel of shard 1 of collection 2; stop consuming it",
-            ),
-            (
-                "a segment of another shard",
-                grown(),
-                save(saved(B, 9, &[binlog(50, 10)], None)),
-                "Data(Saved { gone: [SegmentId(6)] })",
-            ),
-            (
-                "another epoch",
-                grown(),
-                save_as(SESSION, Epoch(2), 0, rows()),
-                "session 4 with epoch 2 has ended: it expired, was closed, or was replaced; open a new one",
-            ),
-            (
-                "the same worker, started again",
-                and(grown(), vec![data_node("d")]),
-                save(rows()),
-                "session 4 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one",
-            ),
-            (
-                "it went on in its new session",
-                and(grown(), vec![data_node("d")]),
-                save_as(LeaseId(7), Epoch(2), 0, rows()),
-                "Data(Saved { gone: [] })",
-            ),
-            (
-                "a dropped segment",
-                and(grown(), vec![drop_segments(&[A])]),
-                save(rows()),
-                "Data(Saved { gone: [SegmentId(5)] })",
-            ),
-            (
-                "of a dropped collection",
-                and(grown(), vec![drop_named("books")]),
-                save(rows()),
-                "there is no collection with id 2",
-            ),
-            (
-                "it grows and cannot be flushed",
-                grown(),
-                save(saved(A, 9, &[], Some(SegmentState::Flushed))),
-                "segment 5 is growing, so it cannot become flushed",
-            ),
-            (
-                "it is not the worker's to drop",
-                grown(),
-                save(saved(A, 9, &[], Some(SegmentState::Dropped))),
-                "segment 5 is growing, so it cannot become dropped",
-            ),
-            (
-                "rows may still come",
-                and(grown(), vec![flush(&[])]),
-                save(saved(A, 9, &[], Some(SegmentState::Flushed))),
-                "segment 5 has row allocations that are valid until 2004 (Unix time in milliseconds); flush it after that",
-            ),
-            (
-                "rows from before the checkpoint, under another id",
-                and(grown(), vec![save(rows())]),
-                save(saved(A, 9, &[binlog(51, 10)], None)),
-                "segment 5 already has all rows up to timestamp 9; continue after that timestamp, and never add rows to a flushed segment",
-            ),
-            (
-                "a binlog without an id",
-                grown(),
-                save(nameless),
-                "the parameter segments.binlogs.id is empty",
-            ),
-            (
-                "a binlog of too many fields",
-                grown(),
-                save(wide),
-                "the parameter segments.binlogs.files has more than 72 entries",
-            ),
-            (
-                "too many binlogs",
-                grown(),
-                save(saved(A, 9, &vec![binlog(50, 1); 257], None)),
-                "the parameter segments.binlogs has more than 256 entries",
-            ),
-            (
-                "the same binlog twice",
-                grown(),
-                save(saved(A, 9, &[binlog(50, 1), binlog(50, 1)], None)),
-                "the parameter segments.binlogs are named twice",
-            ),
-        ],
-    );
+    check(vec![
+        (
+            "the channel's holder",
+            grown(),
+            save(rows()),
+            "Data(Saved { gone: [] })",
+        ),
+        (
+            "a channel that it does not hold",
+            grown(),
+            save_as(SESSION, EPOCH, 1, saved(B, 9, &[binlog(50, 10)], None)),
+            "the worker is not assigned the channel of shard 1 of collection 2; stop consuming it",
+        ),
+        (
+            "a segment of another shard",
+            grown(),
+            save(saved(B, 9, &[binlog(50, 10)], None)),
+            "Data(Saved { gone: [SegmentId(6)] })",
+        ),
+        (
+            "another epoch",
+            grown(),
+            save_as(SESSION, Epoch(2), 0, rows()),
+            "session 4 with epoch 2 has ended: it expired, was closed, or was replaced; open a new one",
+        ),
+        (
+            "the same worker, started again",
+            and(grown(), vec![data_node("d")]),
+            save(rows()),
+            "session 4 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one",
+        ),
+        (
+            "it went on in its new session",
+            and(grown(), vec![data_node("d")]),
+            save_as(LeaseId(7), Epoch(2), 0, rows()),
+            "Data(Saved { gone: [] })",
+        ),
+        (
+            "a dropped segment",
+            and(grown(), vec![drop_segments(&[A])]),
+            save(rows()),
+            "Data(Saved { gone: [SegmentId(5)] })",
+        ),
+        (
+            "of a dropped collection",
+            and(grown(), vec![drop_named("books")]),
+            save(rows()),
+            "there is no collection with id 2",
+        ),
+        (
+            "it grows and cannot be flushed",
+            grown(),
+            save(saved(A, 9, &[], Some(SegmentState::Flushed))),
+            "segment 5 is growing, so it cannot become flushed",
+        ),
+        (
+            "it is not the worker's to drop",
+            grown(),
+            save(saved(A, 9, &[], Some(SegmentState::Dropped))),
+            "segment 5 is growing, so it cannot become dropped",
+        ),
+        (
+            "rows may still come",
+            and(grown(), vec![flush(&[])]),
+            save(saved(A, 9, &[], Some(SegmentState::Flushed))),
+            "segment 5 has row allocations that are valid until 2004 (Unix time in milliseconds); flush it after that",
+        ),
+        (
+            "rows from before the checkpoint, under another id",
+            and(grown(), vec![save(rows())]),
+            save(saved(A, 9, &[binlog(51, 10)], None)),
+            "segment 5 already has all rows up to timestamp 9; continue after that timestamp, and never add rows to a flushed segment",
+        ),
+        (
+            "a binlog without an id",
+            grown(),
+            save(nameless),
+            "the parameter segments.binlogs.id is empty",
+        ),
+        (
+            "a binlog of too many fields",
+            grown(),
+            save(wide),
+            "the parameter segments.binlogs.files has more than 72 entries",
+        ),
+        (
+            "too many binlogs",
+            grown(),
+            save(saved(A, 9, &vec![binlog(50, 1); 257], None)),
+            "the parameter segments.binlogs has more than 256 entries",
+        ),
+        (
+            "the same binlog twice",
+            grown(),
+            save(saved(A, 9, &[binlog(50, 1), binlog(50, 1)], None)),
+            "the parameter segments.binlogs are named twice",
+        ),
+    ]);
 }
 
 #[test]

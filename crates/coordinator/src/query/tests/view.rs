@@ -1,5 +1,5 @@
-//! A property test of shard views. After every random step, each row is searched in exactly one place, and a
-//! leader that has applied all updates has the current view.
+//! A property test of shard views. After every random step, each row is searched in exactly one location, and
+//! a leader that has applied all updates has the current view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -329,7 +329,7 @@ impl Model {
 #[test]
 fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
     let mut model = Model::begin();
-    let places = |model: &mut Model, steps: &[Step]| {
+    let locations = |model: &mut Model, steps: &[Step]| {
         for step in steps {
             model.apply_step(step);
             model.check();
@@ -347,24 +347,24 @@ fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
         Step::Place,
         Step::Report(None),
     ];
-    assert_eq!(places(&mut model, &loaded), [SegmentLocation::Unavailable; 3]);
+    assert_eq!(locations(&mut model, &loaded), [SegmentLocation::Unavailable; 3]);
     assert_eq!(
-        places(&mut model, &[Step::Release(1)]),
+        locations(&mut model, &[Step::Release(1)]),
         [SegmentLocation::Unavailable; 2]
     );
     assert_eq!(
-        places(&mut model, &[Step::Compact(0, 0, 2, 1)]),
+        locations(&mut model, &[Step::Compact(0, 0, 2, 1)]),
         [SegmentLocation::Unavailable]
     );
     assert_eq!(
-        places(&mut model, &[Step::Load(1)]),
+        locations(&mut model, &[Step::Load(1)]),
         [SegmentLocation::Unavailable; 2]
     );
     assert_eq!(
-        places(&mut model, &[Step::DropSegment(0)]),
+        locations(&mut model, &[Step::DropSegment(0)]),
         [SegmentLocation::Unavailable]
     );
-    let served = places(&mut model, &[Step::Jobs, Step::Place, Step::Report(None)]);
+    let served = locations(&mut model, &[Step::Jobs, Step::Place, Step::Report(None)]);
     assert!(matches!(served[..], [SegmentLocation::Node(_)]), "{served:?}");
 }
 

@@ -40,7 +40,7 @@ impl Watcher {
         watcher
     }
 
-    fn follow(&mut self, image: &CoordinatorState) {
+    fn catch_up(&mut self, image: &CoordinatorState) {
         for set in image.history(self.next).expect("it is kept") {
             for change in set.changes.iter().filter(|change| change.kind().is_some()) {
                 self.apply_event(change.resource_before(), change.resource_after());
@@ -144,7 +144,7 @@ fn watchers_know_the_shard_leaders_that_readers_see() {
     let mut watcher = Watcher::begin(&scenario.image());
     let steps: [(&str, fn(&mut Scenario), usize); 12] = [
         ("loaded", |scenario| _ = scenario.run(&load(2)), 0),
-        ("given", Scenario::place, 0),
+        ("assigned", Scenario::place, 0),
         ("one node holds", |scenario| scenario.report_all(&["q1"]), 2),
         ("all hold", |scenario| scenario.report_all(&[]), 4),
         (
@@ -175,7 +175,7 @@ fn watchers_know_the_shard_leaders_that_readers_see() {
     for (name, step, want) in steps {
         step(&mut scenario);
         let image = scenario.image();
-        watcher.follow(&image);
+        watcher.catch_up(&image);
         let load = image.load(scenario.books);
         let seen = load.map_or_else(Vec::new, |load| image.shard_leaders(&load));
         let seen: BTreeMap<_, _> = seen
