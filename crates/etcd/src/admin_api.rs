@@ -1,4 +1,4 @@
-//! What the `Cluster` and `Maintenance` services need from a replica in addition to [`ReplicaApi`].
+//! The replica operations that the `Cluster` and `Maintenance` services need in addition to [`ReplicaApi`].
 
 use bytes::Bytes;
 use quorate_machine::{Command, Reply};
@@ -42,7 +42,7 @@ pub(crate) trait AdminApi: ReplicaApi {
 }
 
 /// Proposes a command that needs a recent feature level. Rejects it instead if a member of an earlier release
-/// could not apply it. Call this after a read barrier.
+/// could not apply it. Call this after a linearizable read, so that the local feature level is current.
 pub(crate) async fn propose_if_supported<R: ReplicaApi>(
     replica: &R,
     command: Command,

@@ -3,7 +3,7 @@
 //!
 //! Any replica accepts a change and forwards it to the leader. The response lists the members after the
 //! change. etcd's clients change one member at a time, so an even number of voters is allowed here, whereas
-//! `quorate member` must be forced to accept one.
+//! `quorate member` accepts an even number only when forced.
 
 use std::sync::Once;
 
@@ -39,20 +39,20 @@ pub(crate) struct Cluster<R> {
 
 /// Decides which callers may list the members while authentication is on.
 pub(crate) struct ListAccess {
-    is_open: bool,
+    allows_anonymous: bool,
     hint: Once,
 }
 
 impl ListAccess {
-    pub(crate) fn new(is_open: bool) -> Self {
+    pub(crate) fn new(allows_anonymous: bool) -> Self {
         let hint = Once::new();
-        Self { is_open, hint }
+        Self { allows_anonymous, hint }
     }
 
-    /// Applies the setting to the result of the login check.
+    /// Returns the result of the login check, but ignores a failed login if anonymous listing is allowed.
     fn allow(&self, checked: Result<(), Denied>) -> Result<(), Status> {
         match checked {
-            Err(Denied::Token | Denied::Rule(_)) if self.is_open => return Ok(()),
+            Err(Denied::Token | Denied::Rule(_)) if self.allows_anonymous => return Ok(()),
             Err(Denied::Rule(KvAuthRule::UserEmpty)) => self.hint.call_once(|| {
                 tracing::warn!(
                     "rejected a member list request without a login. Patroni sends one before it logs in; to allow \
@@ -68,14 +68,14 @@ impl ListAccess {
 impl<R: AdminApi> Cluster<R> {
     /// The members as this replica knows them.
     async fn local_members(&self) -> Result<Members, Status> {
-        // In this order, a member that starts meanwhile is in at least one of the two.
+        // Read the pending members first, so that a member that starts meanwhile is in at least one list.
         let pending = self.replica.local_image()?.pending_members();
         let started = self.replica.membership().await.map_err(error::unavailable)?;
         Ok(Members::new(started, pending))
     }
 
-    /// Checks that the caller is root, and returns the members. The check passes a read barrier, so they are
-    /// current.
+    /// Checks that the caller is root, and returns the members. The check does a linearizable read, so the
+    /// members are current.
     async fn members_for_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<Members, Status> {
         let credentials = Credentials::of(metadata);
         let required = self
@@ -99,7 +99,8 @@ impl<R: AdminApi> Cluster<R> {
         Ok(Members::new(started, pending).listed(self.scheme))
     }
 
-    /// Adds or moves an unstarted member. Returns its node id, and whether it existed before.
+    /// Adds an unstarted member, or changes its peer address. Returns its node id, and whether it existed
+    /// before.
     async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
         match admin_api::propose_if_supported(&self.replica, command, deadline).await? {
             Reply::Kv(KvReply::PendingMemberChanged { node, existed }) => Ok((node, existed)),
@@ -194,7 +195,7 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
                 self.list_access.allow(checked.await)
             };
             Gate::of(&request).repeatable(required).await?;
-        } else if !self.list_access.is_open {
+        } else if !self.list_access.allows_anonymous {
             let required = self.guard.require_local(
                 &self.replica,
                 &credentials,

@@ -84,7 +84,7 @@ async fn members_are_listed_promoted_and_removed() {
 }
 
 #[tokio::test]
-async fn adding_a_joined_learner_confirms_or_promotes_it() {
+async fn adding_a_joined_learner_is_a_no_op_or_promotes_it() {
     let service = service();
     let confirmed = add(&service, &["http://r4:2380"], true).await.unwrap();
     let want = MemberAddResponse {
@@ -109,7 +109,7 @@ async fn adding_a_joined_learner_confirms_or_promotes_it() {
 
 #[tokio::test]
 async fn a_member_is_listed_as_unstarted_until_it_joins() {
-    for (is_learner, not_promoted) in [(true, "in sync with leader"), (false, "a learner member")] {
+    for (is_learner, promote_error_suffix) in [(true, "in sync with leader"), (false, "a learner member")] {
         let service = service();
         let added = add(&service, &["http://new:2380"], is_learner)
             .await
@@ -135,7 +135,7 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
         assert_eq!(error_of(add(&service, &["http://new:2380"], true).await), taken);
         assert_eq!(error_of(update(&service, 4, &["http://new:2380"]).await), taken);
         assert_eq!(error_of(update(&service, 6, &["http://r1:2380"]).await), taken);
-        assert!(error_of(promote(&service, 6).await).1.ends_with(not_promoted));
+        assert!(error_of(promote(&service, 6).await).1.ends_with(promote_error_suffix));
         let moved = update(&service, 6, &["http://other:2380"]).await.unwrap();
         assert_eq!(moved.into_inner().members[4].peer_ur_ls, ["http://other:2380"]);
         let removed = remove(&service, 6).await.unwrap();
@@ -170,7 +170,7 @@ async fn invalid_member_requests_get_etcds_errors() {
 
     let updated = update(&service, 4, &["http://r4:2380"])
         .await
-        .expect("nothing to do");
+        .expect("an unchanged URL is accepted");
     assert_eq!(updated.into_inner().members, members(&[1, 2, 3], &[4]));
     let taken = failure(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
     assert_eq!(error_of(update(&service, 4, &["http://r1:2380"]).await), taken);

@@ -22,8 +22,8 @@ pub(crate) fn of(metadata: &MetadataMap) -> Instant {
     Instant::now() + request_timeout(timeout_of(metadata))
 }
 
-/// The deadline for waiting for the response budget. Large responses queue for it, so this can be later than
-/// the request's deadline.
+/// How long a large response may wait for memory (the response budget). Large responses queue for that
+/// memory, so this can be later than the request's deadline.
 pub(crate) fn for_response(metadata: &MetadataMap) -> Instant {
     Instant::now() + capped(timeout_of(metadata), RESPONSE_WAIT_MAX)
 }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timeout_is_below_the_clients_and_at_most_etcds() {
+    fn the_timeout_is_below_the_client_timeout_and_at_most_seven_seconds() {
         let ms = Duration::from_millis;
         let cases = [
             (None, ms(7_000)),

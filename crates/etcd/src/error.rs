@@ -18,7 +18,6 @@ pub(crate) type RpcResult<T> = Result<tonic::Response<T>, Status>;
 /// The prefix of etcd's error messages.
 const ETCD: &str = "etcdserver: ";
 
-/// The error for a malformed request.
 pub(crate) fn invalid(invalid: Invalid) -> Status {
     let text = match invalid {
         Invalid::KeyMissing => "etcdserver: key is not provided",
@@ -69,7 +68,6 @@ pub(crate) fn admin(rejection: AdminError) -> Status {
     Status::failed_precondition(text)
 }
 
-/// The error for a failed membership change.
 pub(crate) fn member(error: MemberError) -> Status {
     let text = match error {
         MemberError::NotMember(_) => return admin(AdminError::MemberNotFound),
@@ -81,7 +79,7 @@ pub(crate) fn member(error: MemberError) -> Status {
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter => {
             "etcdserver: re-configuration failed due to not enough started members"
         }
-        // etcd has no equivalent errors.
+        // etcd has no equivalent errors. `Even` means an even number of voters.
         MemberError::TooMany { .. }
         | MemberError::Even { .. }
         | MemberError::RunsAlready { .. }
@@ -92,7 +90,6 @@ pub(crate) fn member(error: MemberError) -> Status {
     Status::failed_precondition(text)
 }
 
-/// The error for a failed leadership transfer.
 pub(crate) fn transfer(error: TransferError) -> Status {
     match error {
         TransferError::NotLeader => admin(AdminError::NotLeader),
@@ -124,9 +121,9 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
             kind: KvAlarmKind::Corrupt,
         }) => Status::data_loss("etcdserver: corrupt cluster"),
         Rejection::Kv(KvRejection::Auth { rule: violated }) => rule(violated),
-        // Some member runs a release without etcd's keys.
+        // Some member runs an earlier release that cannot apply the command.
         Rejection::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
-        // The result for a forwarded write's request id was evicted, so the outcome is unknown.
+        // The cached result of a forwarded write was evicted, so the outcome is unknown.
         Rejection::ClientUnknown { .. } | Rejection::RequestBelowFloor { .. } => timed_out(),
         Rejection::ClientResultsLimit | Rejection::ClientLimit | Rejection::Kv(KvRejection::LeaseLimit) => {
             too_many_requests()
@@ -223,13 +220,13 @@ pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
     }
 }
 
-/// Ends a stream whose watches were created without a leader. etcd's clients create them again, and are
-/// checked then.
+/// Ends a stream whose watches were created without a leader. etcd's clients create the watches again, and
+/// their permissions are checked then.
 pub(crate) fn watches_unauthorized() -> Status {
     Status::unavailable("etcdserver: authentication was enabled; create the watch again")
 }
 
-/// This replica is stopping, so the client should continue at another.
+/// This replica is stopping, so the client should continue at another replica.
 pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }

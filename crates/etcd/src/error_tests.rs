@@ -154,7 +154,7 @@ fn membership_and_transfer_errors() {
         why: "it lacks 9 entries".to_owned(),
     };
     let at_risk = MemberError::QuorumAtRisk {
-        whose: "future",
+        whose: "future", // The configuration after the change.
         voters: 2,
         reachable: 1,
         needed: 2,
@@ -209,7 +209,7 @@ fn membership_and_transfer_errors() {
 #[test]
 fn state_machine_rejection_errors() {
     check(
-        rejected(Rejection::Kv(KvRejection::Compacted { floor: 3 })),
+        rejected(Rejection::Kv(KvRejection::Compacted { floor: 3 })), // `floor` is the compacted revision.
         OutOfRange,
         "mvcc: required revision has been compacted",
     );
@@ -241,7 +241,7 @@ fn state_machine_rejection_errors() {
     check(
         rejected(Rejection::RequestBelowFloor {
             sequence: 1,
-            floor: 2,
+            floor: 2, // Cached results below this sequence number were discarded.
         }),
         Code::Unavailable,
         "request timed out",

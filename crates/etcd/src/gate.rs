@@ -1,12 +1,12 @@
-//! Sends clients away from a replica that is cut off from the leader.
+//! Rejects calls at a replica that is cut off from the leader, so that clients retry at another replica.
 //!
-//! etcd's Go client rotates its calls over all endpoints, and no error takes one out. But it repeats a call,
-//! even a write, after the error [`error::try_another_replica`]. So a write gets that error only before its
-//! handler has proposed anything.
+//! etcd's Go client rotates its calls over all endpoints, and no error removes an endpoint from the rotation.
+//! But it repeats a call, even a write, after the error [`error::try_another_replica`]. So a write gets that
+//! error only before its handler has proposed anything.
 //!
 //! Other clients would pass such an error on to the application, so their calls still wait for a leader. Only
-//! their watches end. Either kind of client also gets a GOAWAY, because only a new connection leads to
-//! another replica behind a shared name.
+//! their watches end, once the contact is `Lost`: no leader has confirmed a read for seconds. Either kind of
+//! client also gets a GOAWAY, because only a new connection leads to another replica behind a shared name.
 
 use std::future::pending;
 use std::time::Duration;
@@ -26,10 +26,10 @@ const GO_CLIENT_HEADER: &str = "client-api-version";
 /// replica has a leader: that is how long Milvus waits for a call.
 const REJECTION_DELAY: Duration = Duration::from_millis(100);
 
-/// How a method is treated.
+/// The class of a gRPC method, which decides when its calls may be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// It is meant for this particular replica, and is never sent away.
+    /// It is meant for this particular replica, and is never rejected.
     Maintenance,
     /// Whether it needs a leader depends on the request, so its handler uses the [`Gate`].
     ByRequest,
@@ -54,37 +54,37 @@ impl Kind {
     }
 }
 
-/// Runs `handler` unless the call is sent away. A handler that has more to decide finds a [`Gate`] in its
-/// request.
+/// Runs `handler` unless the call is rejected. For streams, and for methods that need a leader only for some
+/// requests, the request gets a [`Gate`].
 pub(crate) async fn intercept<B, F: Future>(
     contact: &watch::Receiver<Contact>,
     mut request: http::Request<B>,
     handler: impl FnOnce(http::Request<B>) -> F,
 ) -> Result<F::Output, Status> {
     let kind = Kind::of(request.uri().path());
-    let is_go = request.headers().contains_key(GO_CLIENT_HEADER);
+    let is_go_client = request.headers().contains_key(GO_CLIENT_HEADER);
     let connection = request.extensions().get::<Connection>();
-    if !is_go
+    if !is_go_client
         && kind != Kind::Maintenance
         && *contact.borrow() == Contact::Lost
         && let Some(connection) = connection
     {
         connection.go_away();
     }
-    if kind == Kind::Maintenance || (!is_go && kind != Kind::Watch) {
+    if kind == Kind::Maintenance || (!is_go_client && kind != Kind::Watch) {
         return Ok(handler(request).await);
     }
     let is_stream = matches!(kind, Kind::Watch | Kind::KeepAlive);
     let gate = Gate(Some(Caller {
         contact: contact.clone(),
         connection: connection.cloned(),
-        is_go,
+        is_go_client,
         requires_leader: is_stream && require_leader::is_in(request.headers()),
     }));
     if kind == Kind::Repeatable {
         return gate.repeatable(async { Ok(handler(request).await) }).await;
     }
-    if is_go && kind != Kind::ByRequest {
+    if is_go_client && kind != Kind::ByRequest {
         gate.admit().await?;
     }
     if kind != Kind::Other {
@@ -93,8 +93,8 @@ pub(crate) async fn intercept<B, F: Future>(
     Ok(handler(request).await)
 }
 
-/// Decides when one call is sent away. The default never does, as for the calls that locks and elections make
-/// internally.
+/// Decides when one call is rejected. The default gate never rejects; the internal calls of locks and
+/// elections use it.
 #[derive(Clone, Default)]
 pub(crate) struct Gate(Option<Caller>);
 
@@ -102,7 +102,7 @@ pub(crate) struct Gate(Option<Caller>);
 struct Caller {
     contact: watch::Receiver<Contact>,
     connection: Option<Connection>,
-    is_go: bool,
+    is_go_client: bool,
     requires_leader: bool,
 }
 
@@ -111,8 +111,8 @@ impl Gate {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// Lets a write begin. It waits while the leader is silent, because a write that has been forwarded
-    /// cannot be sent away.
+    /// Lets a write begin. Waits while the leader's heartbeats are missing, because a write that has been
+    /// forwarded cannot be rejected.
     pub(crate) async fn admit(&self) -> Result<(), Status> {
         let Some(caller) = &self.0 else {
             return Ok(());
@@ -126,7 +126,7 @@ impl Gate {
         self.repeatable(is_good).await
     }
 
-    /// Runs work that changes nothing, until the call is sent away.
+    /// Runs work that changes nothing, until the call is rejected.
     pub(crate) async fn repeatable<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,
@@ -138,7 +138,7 @@ impl Gate {
         }
     }
 
-    /// Resolves, with the error to return, when the call is to be sent away.
+    /// Resolves, with the error to return, when the call is to be rejected.
     pub(crate) fn rejection(&self) -> BoxFuture<'static, Status> {
         match self.0.clone() {
             Some(caller) => Box::pin(caller.rejection()),
@@ -149,7 +149,7 @@ impl Gate {
 
 impl Caller {
     async fn rejection(mut self) -> Status {
-        if self.is_go {
+        if self.is_go_client {
             loop {
                 self.until(Contact::is_cut_off).await;
                 if timeout(REJECTION_DELAY, self.until(|contact| !contact.is_cut_off()))
@@ -160,8 +160,8 @@ impl Caller {
                 }
             }
         } else {
-            // A client that comes back to this replica may have no other, and may not pause between its
-            // attempts.
+            // Reject only when contact is newly lost: a client that returns to this replica may have no other
+            // endpoint, and may retry without a pause.
             self.until(|contact| contact != Contact::Lost).await;
             self.until(|contact| contact == Contact::Lost).await;
         }
@@ -169,10 +169,9 @@ impl Caller {
             connection.go_away();
         }
         if self.requires_leader && *self.contact.borrow() == Contact::Lost {
-            // The client sent `hasleader`. The Go client closes a watch after this error, and only after this
-            // one.
+            // The client sent `hasleader`. This is the only error after which the Go client closes a watch.
             error::no_leader()
-        } else if self.is_go {
+        } else if self.is_go_client {
             error::try_another_replica()
         } else {
             error::stopped()

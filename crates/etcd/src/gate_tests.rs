@@ -1,4 +1,5 @@
-//! Which calls are sent away, and when.
+//! Tests of which calls a replica rejects when it loses contact with the leader, so that the client retries
+//! elsewhere. The contact degrades from `Good` through `Silent` and `CutOff` to `Lost`.
 
 use quorate_host::ServedConnection;
 use tokio::time::{Instant, sleep};
@@ -9,8 +10,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const RETRY: &str = "there is no connection available";
 
 /// Makes a call whose handler takes five seconds. Returns the error or "done", the elapsed milliseconds,
-/// whether the handler started, and whether the connection got a GOAWAY. The contact takes each of the states
-/// for one second, and keeps the last.
+/// whether the handler started, and whether the connection got a GOAWAY. The contact with the leader is in
+/// each of `states` for one second, and stays in the last.
 async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (String, u128, bool, bool) {
     let (sender, contact) = watch::channel(states[0]);
     let served = ServedConnection::new(None);
@@ -42,16 +43,16 @@ async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (St
         result = intercept(&contact, request.body(()).unwrap(), handler) => result.flatten(),
         () = changes => unreachable!(),
     };
-    let took = began.elapsed().as_millis();
+    let elapsed_ms = began.elapsed().as_millis();
     let text = result.map_or_else(|status| status.message().to_owned(), |()| "done".to_owned());
-    let is_sent_away = timeout(SECOND, served.connection().go_away_requested())
+    let got_goaway = timeout(SECOND, served.connection().go_away_requested())
         .await
         .is_ok();
-    (text, took, has_started, is_sent_away)
+    (text, elapsed_ms, has_started, got_goaway)
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_calls_that_cannot_have_written_are_sent_away() {
+async fn only_calls_that_cannot_have_written_are_rejected() {
     use Contact::{CutOff, Good, Lost, Silent};
     const GO: &[&str] = &[GO_CLIENT_HEADER];
     const GO_HASLEADER: &[&str] = &[GO_CLIENT_HEADER, "hasleader"];
@@ -80,8 +81,8 @@ async fn only_calls_that_cannot_have_written_are_sent_away() {
         ("Lease/LeaseKeepAlive", GO_HASLEADER, &[Good, CutOff], (RETRY, 1_100, true, true)),
     ];
     for (method, headers, states, want) in cases {
-        let (text, took, has_started, is_sent_away) = call(method, headers, states).await;
-        let got = (text.as_str(), took, has_started, is_sent_away);
+        let (text, elapsed_ms, has_started, got_goaway) = call(method, headers, states).await;
+        let got = (text.as_str(), elapsed_ms, has_started, got_goaway);
         assert_eq!(got, *want, "{method} {headers:?} {states:?}");
     }
 }

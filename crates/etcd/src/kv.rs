@@ -20,7 +20,7 @@ use crate::convert::response;
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::gate::Gate;
-use crate::large_response::{Built, Delivery, Encoded, Responder, applied_without_response};
+use crate::large_response::{Budgeted, Delivery, Encoded, Responder, applied_without_response};
 use crate::limits::SHORT_READ_KEYS;
 use crate::rejection::Invalid;
 use crate::replica_api::{ReplicaApi, propose};
@@ -32,7 +32,7 @@ pub(crate) struct Kv<R> {
     pub(crate) responder: Responder,
 }
 
-/// The credentials, deadlines and gate of a request.
+/// A request's credentials and deadlines, and the gate that rejects it if this replica loses the leader.
 struct Call {
     credentials: Credentials,
     deadline: Instant,
@@ -52,7 +52,7 @@ impl Call {
 }
 
 impl<R: ReplicaApi> Kv<R> {
-    /// With etcd's default limits, for callers within the process.
+    /// Creates the service with etcd's default limits, for callers within the process.
     pub(crate) fn new(replica: R, guard: Guard) -> Self {
         Self {
             replica,
@@ -62,7 +62,7 @@ impl<R: ReplicaApi> Kv<R> {
         }
     }
 
-    /// The state to read: the local one for a serializable read, and otherwise one behind a read barrier.
+    /// The state to read: a recent local state if `is_serializable`, and otherwise the state after ReadIndex.
     async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
         let image = if is_serializable {
             let recent = self.guard.recent(&self.replica, deadline).await;
@@ -92,12 +92,12 @@ impl<R: ReplicaApi> Kv<R> {
             .await
     }
 
-    /// Reads a range. Returns the current revision and the rows.
+    /// Reads a range. Returns the current revision and the key-value pairs.
     async fn read_range(
         &self,
         call: &Call,
         request: RangeRequest,
-    ) -> Result<(Revision, Built<KvRangeResult>), Status> {
+    ) -> Result<(Revision, Budgeted<KvRangeResult>), Status> {
         let is_serializable = request.serializable;
         let range = convert::range(request).map_err(error::invalid)?;
         let need = KvRequirement::Read {
@@ -108,14 +108,14 @@ impl<R: ReplicaApi> Kv<R> {
         let revision = image.kv_revision();
         let read = |image: &Image| image.kv_range(&range).map_err(error::rejected);
         if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
-            return Ok((revision, Built::short(read(&image)?)));
+            return Ok((revision, Budgeted::short(read(&image)?)));
         }
         let cost = |image: &Image| image.kv_range_cost(&range);
-        let built = self
+        let budgeted = self
             .responder
             .build(image, call.response_deadline, cost, read)
             .await?;
-        Ok((revision, built))
+        Ok((revision, budgeted))
     }
 
     async fn read_txn(
@@ -123,13 +123,13 @@ impl<R: ReplicaApi> Kv<R> {
         call: &Call,
         is_serializable: bool,
         txn: &KvTxn,
-    ) -> Result<Built<KvTxnReply>, Status> {
+    ) -> Result<Budgeted<KvTxnReply>, Status> {
         let image = self
             .permitted_image(call, is_serializable, &KvRequirement::Txn(txn))
             .await?;
         let read = |image: &Image| image.kv_read_txn(txn).map_err(error::rejected);
         if image.kv_txn_is_short(txn, SHORT_READ_KEYS) {
-            return Ok(Built::short(read(&image)?));
+            return Ok(Budgeted::short(read(&image)?));
         }
         let cost = |image: &Image| image.kv_txn_cost(txn);
         self.responder
@@ -137,7 +137,8 @@ impl<R: ReplicaApi> Kv<R> {
             .await
     }
 
-    /// Proposes a transaction, and responds with a `whole` or an `encoded` message.
+    /// Proposes a transaction, and builds its response with `whole` if small, or with `encoded` to send in
+    /// chunks.
     async fn write<M: Default>(
         &self,
         call: &Call,
@@ -157,21 +158,21 @@ impl<R: ReplicaApi> Kv<R> {
         };
         let (fields, revision) = (self.replica.header_fields(), reply.revision);
         let without_response = |cause| applied_without_response(revision, &cause);
-        let built = match txn {
+        let budgeted = match txn {
             Some(txn) if reply.rows_omitted => {
                 self.rebuild(call, txn, reply).await.map_err(without_response)?
             }
-            _ => Built::short(reply),
+            _ => Budgeted::short(reply),
         };
         let (whole, encoded) = (|reply| whole(&fields, reply), |reply| encoded(&fields, reply));
         let response = self
             .responder
-            .respond(built, call.response_deadline, whole, encoded);
+            .respond(budgeted, call.response_deadline, whole, encoded);
         response.await.map_err(without_response)
     }
 
-    /// Builds the rows that the state machine left out of a large result.
-    async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvTxnReply) -> Result<Built<KvTxnReply>, Status> {
+    /// Reads the key-value pairs that the state machine left out of a large result.
+    async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvTxnReply) -> Result<Budgeted<KvTxnReply>, Status> {
         let image = self.replica.local_image()?;
         let (revision, command) = (reply.revision, Command::from(txn.clone()));
         let cost = |image: &Image| image.kv_applied_txn_cost(&txn, revision);
@@ -199,20 +200,20 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
 
     async fn range(&self, request: Request<RangeRequest>) -> RpcResult<RangeResponse> {
         let call = Call::of(&request);
-        let (revision, built) = self.read_range(&call, request.into_inner()).await?;
+        let (revision, budgeted) = self.read_range(&call, request.into_inner()).await?;
         let header = self.replica.header(revision);
-        let whole = |ranged| Some(response::range(header, ranged));
-        let encoded = |ranged| Some(Encoded::range(header, ranged));
+        let whole = |result| Some(response::range(header, result));
+        let encoded = |result| Some(Encoded::range(header, result));
         self.responder
-            .respond(built, call.response_deadline, whole, encoded)
+            .respond(budgeted, call.response_deadline, whole, encoded)
             .await
     }
 
     async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<Self::RangeStreamStream> {
         let call = Call::of(&request);
-        let (revision, built) = self.read_range(&call, request.into_inner()).await?;
+        let (revision, budgeted) = self.read_range(&call, request.into_inner()).await?;
         let header = self.replica.header(revision);
-        let messages = self.responder.stream(built, header, call.response_deadline);
+        let messages = self.responder.stream(budgeted, header, call.response_deadline);
         messages.await.map(Response::new)
     }
 
@@ -234,14 +235,14 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
         let is_serializable = convert::is_serializable(request.get_ref());
         match convert::txn(request.into_inner(), self.limits).map_err(error::invalid)? {
             Command::Kv(KvCommand::Txn(txn)) if txn.is_read_only() => {
-                let built = self.read_txn(&call, is_serializable, &txn).await?;
+                let budgeted = self.read_txn(&call, is_serializable, &txn).await?;
                 let fields = self.replica.header_fields();
                 let (whole, encoded) = (
                     |reply| whole_txn(&fields, reply),
                     |reply| encoded_txn(&fields, reply),
                 );
                 self.responder
-                    .respond(built, call.response_deadline, whole, encoded)
+                    .respond(budgeted, call.response_deadline, whole, encoded)
                     .await
             }
             command => {

@@ -38,8 +38,8 @@ async fn put_range_and_delete_round_trip() {
 
     let mut request = get_request("a");
     request.range_end = bytes("\0");
-    let ranged = read(&kv, request.clone()).await;
-    let seen: Vec<_> = ranged
+    let found = read(&kv, request.clone()).await;
+    let seen: Vec<_> = found
         .kvs
         .iter()
         .map(|kv| {
@@ -53,14 +53,14 @@ async fn put_range_and_delete_round_trip() {
         })
         .collect();
     assert_eq!(seen, [(&b"a"[..], &b"2"[..], 2, 3, 2), (b"b", b"1", 4, 4, 1)]);
-    assert_eq!((ranged.header, ranged.count, ranged.more), (header(4), 2, false));
+    assert_eq!((found.header, found.count, found.more), (header(4), 2, false));
     request.limit = 1;
-    let ranged = read(&kv, request.clone()).await;
-    assert_eq!((ranged.kvs.len(), ranged.count, ranged.more), (1, 2, true));
+    let found = read(&kv, request.clone()).await;
+    assert_eq!((found.kvs.len(), found.count, found.more), (1, 2, true));
     (request.limit, request.revision) = (0, 2);
-    let ranged = read(&kv, request).await;
-    assert_eq!(ranged.kvs.len(), 1);
-    assert_eq!((&ranged.kvs[0].value[..], ranged.header), (&b"1"[..], header(4)));
+    let found = read(&kv, request).await;
+    assert_eq!(found.kvs.len(), 1);
+    assert_eq!((&found.kvs[0].value[..], found.header), (&b"1"[..], header(4)));
 
     let mut request = delete_request("a", "z");
     request.prev_kv = true;
@@ -240,7 +240,7 @@ async fn a_read_only_transaction_does_not_enter_the_log() {
     );
     assert_eq!(kv.replica.image().position(), position);
 
-    // Its write is in a nested branch that is not taken.
+    // A transaction with a write enters the log, even if the write's nested branch is not taken.
     let may_write = request(vec![txn(&["a"], vec![put("c")], vec![])]);
     kv.txn(Request::new(may_write)).await.unwrap();
     assert!(kv.replica.image().position() > position);

@@ -7,8 +7,8 @@ use quorate_types::limits::COMMAND_BYTES_MAX;
 
 /// The default limit on the encoded size of a write request. [`crate::Settings`] can override it.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// The highest value of that setting, and the highest that etcd recommends. It stays below the limits of the
-/// log and of peers.
+/// The highest value of that setting, and the highest that etcd recommends. It stays below the size limits of
+/// log entries and peer messages.
 pub const REQUEST_BYTES_CEILING: usize = 10 << 20;
 /// A message may exceed the request limit by this much and still be read, so that it is rejected with etcd's
 /// own error.
@@ -29,13 +29,13 @@ pub const HASHES_MAX: usize = 2;
 /// so a client that stops reading uses memory until it disconnects.
 pub const SNAPSHOTS_MAX: usize = 2;
 
-/// A read that visits more keys runs off the runtime's threads.
+/// A read that visits more keys than this runs as blocking work, so that it does not stall other tasks.
 pub const SHORT_READ_KEYS: usize = 2_048;
-/// A response up to this size needs no share of the response budget.
+/// A response up to this size needs no share of the response budget, which limits the bytes in flight.
 pub const SMALL_RESPONSE_BYTES: usize = 128 * 1024;
-/// Responses up to this size have a budget of their own.
+/// Responses up to this size are medium, and have a separate budget.
 pub const MEDIUM_RESPONSE_BYTES: usize = 4 << 20;
-/// The budget for medium responses in flight, and the smallest for large ones.
+/// The budget for medium responses in flight, and the minimum budget for large responses.
 pub const RESPONSE_BUDGET_BYTES_MIN: usize = 32 << 20;
 /// The largest budget for large responses in flight.
 pub const RESPONSE_BUDGET_BYTES_MAX: usize = 1 << 30;
@@ -54,7 +54,7 @@ pub const RESPONSE_IDLE_MAX: Duration = Duration::from_secs(60);
 pub const PASSWORD_HASHES_MAX: usize = 2;
 /// The maximum number of passwords waiting to be hashed; more are rejected with "too many requests".
 pub const PASSWORDS_WAITING_MAX: usize = 256;
-/// Correct passwords that a replica remembers, so that repeated logins skip the slow hash.
+/// The maximum number of correct passwords that a replica caches, so that repeated logins skip the slow hash.
 pub const PASSWORDS_VERIFIED_MAX: usize = 16_384;
 /// The default lifetime of a token, from its issue or its last use at a replica, as in etcd.
 pub const TOKEN_TTL: Duration = Duration::from_secs(300);

@@ -59,7 +59,6 @@ impl<R: AdminApi> Maintenance<R> {
             .await
     }
 
-    /// Checks the caller against the local state.
     async fn require_local(&self, metadata: &MetadataMap, need: KvRequirement<'_>) -> Result<(), Denied> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
@@ -84,14 +83,15 @@ impl<R: AdminApi> Maintenance<R> {
         alarm::active(image, self.replica.header_fields().node, &self.replica.space())
     }
 
-    /// Raises or clears an alarm. Returns it, unless there was nothing to clear.
+    /// Raises or clears an alarm. Returns the alarm, unless there was nothing to clear.
     async fn set_alarm(
         &self,
         alarm: KvAlarm,
         active: bool,
         deadline: Instant,
     ) -> Result<Option<KvAlarm>, Status> {
-        // Without a proposal, so that `etcdctl alarm disarm` also works at an earlier feature level.
+        // Propose nothing for an inactive alarm, so that `etcdctl alarm disarm` also works at an earlier
+        // feature level.
         if !active && !self.replica.local_image()?.kv_alarms().contains(&alarm) {
             return Ok(None);
         }
@@ -112,7 +112,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         };
         let required = self.require(request.metadata(), need).await;
         required.map_err(error::denied)?;
-        // The check passed a read barrier, so a replica that is cut off does not report that all is well.
+        // The check did a linearizable read, so a replica that is cut off does not report that all is well.
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let has_type = request.alarm != i32::from(AlarmType::None);
         let alarms = match (AlarmAction::try_from(request.action), alarm::named(&request)) {

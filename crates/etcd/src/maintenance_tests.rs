@@ -53,7 +53,7 @@ async fn status_reports_the_replicas_state() {
     service.replica.set_leader(None);
     service.replica.fail_without_leader();
     let status = service.status(Request::new(StatusRequest {})).await;
-    let status = status.expect("without a leader, too").into_inner();
+    let status = status.expect("status works without a leader").into_inner();
     assert_eq!(
         (status.leader, &status.errors[..]),
         (0, &["etcdserver: no leader".to_owned()][..])
@@ -77,7 +77,7 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
         "etcdserver: mvcc: database space exceeded",
     );
     assert_eq!(error_of(kv.put(Request::new(put_request("d", "v"))).await), full);
-    let either = |success, failure| {
+    let run_txn = |success, failure| {
         kv.txn(Request::new(TxnRequest {
             compare: vec![is_absent("a")],
             success,
@@ -85,12 +85,12 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
         }))
     };
     assert_eq!(
-        error_of(either(vec![put("d")], vec![]).await),
+        error_of(run_txn(vec![put("d")], vec![]).await),
         full,
-        "whichever branch is taken"
+        "a put is rejected even in the branch that is not taken"
     );
     let nested = txn(&[], vec![put("d")], vec![]);
-    assert_eq!(error_of(either(vec![], vec![nested]).await), full);
+    assert_eq!(error_of(run_txn(vec![], vec![nested]).await), full);
     let lease = Lease::new(
         service.replica.clone(),
         Guard::new(),
@@ -107,7 +107,7 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
 
     let read = kv.range(Request::new(get_request("b"))).await;
     assert_eq!(read.unwrap().into_inner().count, 1);
-    either(vec![], vec![delete("c", "")]).await.unwrap();
+    run_txn(vec![], vec![delete("c", "")]).await.unwrap();
     let deleted = kv.delete_range(Request::new(delete_request("b", ""))).await;
     let revision = deleted.unwrap().into_inner().header.unwrap().revision;
     let compact = compaction(revision);
@@ -118,32 +118,32 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
 
 #[tokio::test]
 async fn keys_are_hashed_up_to_a_revision() {
-    let ((kv, one), (other_kv, other)) = (services(), services());
+    let ((kv, first), (other_kv, other)) = (services(), services());
     write(&kv, &["a", "b", "a"]).await;
     write(&other_kv, &["a", "b"]).await;
     let hash = |response: RpcResult<HashKvResponse>| response.unwrap().into_inner();
-    let third = hash(hash_kv(&one, 3).await);
+    let at_revision_3 = hash(hash_kv(&first, 3).await);
     assert_eq!(
-        (third.header, third.hash_revision, third.compact_revision),
+        (at_revision_3.header, at_revision_3.hash_revision, at_revision_3.compact_revision),
         (header(4), 3, -1)
     );
     let current = hash(hash_kv(&other, 0).await);
-    assert_eq!((current.hash, current.hash_revision), (third.hash, 3));
+    assert_eq!((current.hash, current.hash_revision), (at_revision_3.hash, 3));
     assert_eq!(
         hash(hash_kv(&other, -1).await).hash_revision,
         3,
         "the current revision"
     );
-    let fourth = hash(hash_kv(&one, 0).await);
-    assert_eq!(fourth.hash_revision, 4);
-    assert_ne!(fourth.hash, third.hash);
+    let at_revision_4 = hash(hash_kv(&first, 0).await);
+    assert_eq!(at_revision_4.hash_revision, 4);
+    assert_ne!(at_revision_4.hash, at_revision_3.hash);
 
     let compact = compaction(3);
     kv.compact(Request::new(compact)).await.unwrap();
-    let again = hash(hash_kv(&one, 3).await);
-    assert_eq!((again.hash, again.compact_revision), (third.hash, 3));
+    let again = hash(hash_kv(&first, 3).await);
+    assert_eq!((again.hash, again.compact_revision), (at_revision_3.hash, 3));
     assert_eq!(
-        error_of(hash_kv(&one, 2).await),
+        error_of(hash_kv(&first, 2).await),
         failure(
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted"
@@ -151,7 +151,7 @@ async fn keys_are_hashed_up_to_a_revision() {
     );
     for future in [5, i64::MAX] {
         assert_eq!(
-            error_of(hash_kv(&one, future).await),
+            error_of(hash_kv(&first, future).await),
             failure(
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision"
@@ -162,17 +162,17 @@ async fn keys_are_hashed_up_to_a_revision() {
 
 #[tokio::test]
 async fn hash_depends_only_on_the_state() {
-    let ((kv, one), (other_kv, other)) = (services(), services());
+    let ((kv, first), (other_kv, other)) = (services(), services());
     let hash = async |service: &Maintenance<TestReplica>| {
         let response = service.hash(Request::new(HashRequest {})).await;
         response.unwrap().into_inner()
     };
-    assert_eq!(hash(&one).await, hash(&other).await);
+    assert_eq!(hash(&first).await, hash(&other).await);
     write(&kv, &["a"]).await;
-    assert_eq!(hash(&one).await.header, header(2));
-    assert_ne!(hash(&one).await.hash, hash(&other).await.hash);
+    assert_eq!(hash(&first).await.header, header(2));
+    assert_ne!(hash(&first).await.hash, hash(&other).await.hash);
     write(&other_kv, &["a"]).await;
-    assert_eq!(hash(&one).await, hash(&other).await);
+    assert_eq!(hash(&first).await, hash(&other).await);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 //! A replica that does not know these headers ignores them, so the proxy calls [`HELLO`] on each connection
 //! first.
 
-/// A call without messages. It succeeds at a replica that knows everything in this module.
+/// A call without messages. It succeeds at a replica that supports all calls and headers in this module.
 pub const HELLO: &str = "/quorate.proxy.v1.Proxy/Hello";
 
 /// A call without messages that exchanges the caller's valid token for a new one, in [`TOKEN`] and
@@ -16,15 +16,16 @@ pub const TOKEN: &str = "quorate-token";
 /// The response header with the new token's lifetime.
 pub const TOKEN_TTL_MS: &str = "quorate-token-ttl-ms";
 
-/// A header of a write: `SECRET/SEQUENCE/FLOOR`, with the secret in hexadecimal.
+/// The header that deduplicates a write: `SECRET/SEQUENCE/FLOOR`. The secret, in hexadecimal, identifies the
+/// proxy, and the floor is the lowest sequence number whose result the proxy still needs.
 pub const REQUEST_ID: &str = "quorate-request-id";
 
-/// A header of the error of a write with a request id. Without it, the error says nothing about earlier
-/// attempts.
+/// The response header of a failed write with a request id. Its value is one of the three constants below.
+/// Without it, the error says nothing about earlier attempts.
 pub const OUTCOME: &str = "quorate-write-outcome";
 /// The state machine rejected the write, so the error holds for all attempts.
 pub const REJECTED: &str = "rejected";
-/// Like [`REJECTED`], because the caller's login was out of date. The write may succeed under a new id.
+/// Like [`REJECTED`], where the cause is an outdated login. The write may succeed under a new id.
 pub const REJECTED_STALE: &str = "rejected-stale";
 /// The cluster has evicted the client that the secret identifies. This attempt was not executed.
 pub const EXPIRED: &str = "expired";

@@ -17,7 +17,7 @@ use crate::error;
 /// The replica operations that the etcd services use. Cheap to clone.
 pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Proposes a command through the leader, and waits until this replica has applied it. A large result
-    /// comes without its rows; see [`Image::complete`].
+    /// comes without its key-value pairs; see [`Image::complete`].
     fn propose(
         &self,
         command: Command,
@@ -79,7 +79,6 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// the state is loaded.
     fn kv_revisions(&self) -> impl Future<Output = watch::Receiver<Revision>> + Send;
 
-    /// Subscribes to leadership changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
     /// Whether this replica has been unable to reach a working leader for longer than a failover takes.
@@ -88,7 +87,6 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// The ids and the term for this replica's response headers.
     fn header_fields(&self) -> HeaderFields;
 
-    /// The header of a response at `revision`.
     fn header(&self, revision: Revision) -> ResponseHeader {
         self.header_fields().header(revision)
     }

@@ -1,7 +1,8 @@
 //! The `hasleader` header, with which a client asks for a member that has a leader.
 //!
 //! A watch or keepalive stream with this header ends once the replica has lost the leader
-//! ([`ReplicaApi::leader_lost`]), so that the client tries another member. A failover ends no stream.
+//! ([`ReplicaApi::leader_lost`]), so that the client tries another member. An ordinary failover does not end
+//! the stream.
 //!
 //! [`ReplicaApi::leader_lost`]: crate::replica_api::ReplicaApi::leader_lost
 
@@ -15,7 +16,7 @@ pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
     is_in(metadata.as_ref())
 }
 
-/// Whether the header is among these.
+/// Whether `headers` contain `hasleader: true`.
 pub(crate) fn is_in(headers: &http::HeaderMap) -> bool {
     headers.get("hasleader").is_some_and(|value| value == "true")
 }

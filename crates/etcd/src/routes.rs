@@ -134,13 +134,13 @@ fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
 }
 
 /// Holds a call while a restarted replica loads its state. The client port is open by then, so gRPC clients
-/// already send it their share of calls, and they never retry a failed write.
+/// already send calls to this replica, and they never retry a failed write.
 ///
 /// Returns early at the call's deadline or at shutdown. The call's handler then reports the error.
 async fn wait_until_loaded(replica: &Replica, shutdown: &CancellationToken, headers: &http::HeaderMap) {
     if replica.is_loading() {
         let deadline = deadline::of(&MetadataMap::from_headers(headers.clone()));
-        // The revisions can be subscribed to once the state is loaded.
+        // `kv_revisions` returns only once the state is loaded.
         let loaded = timeout_at(deadline, replica.kv_revisions());
         // Boxed, to keep every other call's future small.
         Box::pin(shutdown.run_until_cancelled(loaded)).await;

@@ -16,7 +16,7 @@ pub struct Settings {
     pub request_bytes_max: usize,
     /// Overrides [`limits::WATCH_PROGRESS_EVERY`].
     pub watch_progress_every: Duration,
-    /// `MemberList` needs no login.
+    /// Whether `MemberList` is allowed without a login.
     pub open_member_list: bool,
 }
 

@@ -149,7 +149,7 @@ struct Inner {
     next: Index,
     /// The error that requests fail with, if one is injected.
     failure: Option<Unavailable>,
-    /// The local state, while it lags: until the next read barrier.
+    /// The stale state that local reads see until the next linearizable read, if the replica lags.
     lagging: Option<Image>,
     is_behind: bool,
     /// The reports about lease holders that the leader has received.
@@ -160,7 +160,7 @@ struct Inner {
 }
 
 impl TestReplica {
-    /// At the highest feature level.
+    /// Creates a replica at the highest feature level.
     pub(crate) fn new() -> Self {
         let replica = Self::at_first_feature_level();
         let level = FEATURE_LEVEL_MAX;
@@ -206,7 +206,7 @@ impl TestReplica {
         });
     }
 
-    /// No leader has been reachable for longer than a failover takes.
+    /// Simulates that no leader has been reachable for longer than a failover takes.
     pub(crate) fn lose_leader(&self) {
         self.set_has_leader(false);
         self.leader_lost.send_replace(true);
@@ -216,7 +216,7 @@ impl TestReplica {
     pub(crate) fn start_next_term(&self) {
         let Term(term) = self.leadership.borrow().term;
         self.set_has_leader(true);
-        self.leadership.send_modify(|now| now.term = Term(term + 1));
+        self.leadership.send_modify(|current| current.term = Term(term + 1));
     }
 
     pub(crate) fn image(&self) -> Image {
@@ -280,8 +280,8 @@ impl TestReplica {
         self.fail_with(Unavailable::NotLeader { term, leader });
     }
 
-    /// Keeps the local state as it is until the next read barrier. `is_known` if the replica can tell that it
-    /// lags.
+    /// Keeps the local state as it is until the next linearizable read. If `is_known`, the replica reports
+    /// that it lags.
     pub(crate) fn start_lagging(&self, is_known: bool) {
         let image = self.image();
         self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), is_known));
@@ -292,12 +292,11 @@ impl TestReplica {
             .unwrap_or_else(|| self.image())
     }
 
-    /// Removes the injected error.
     pub(crate) fn recover(&self) {
         self.with(|inner| inner.failure = None);
     }
 
-    /// The reports that the leader has received, and the number of spared leases.
+    /// The reports that the leader has received, and the number of leases whose early revocation was skipped.
     pub(crate) fn holder_events(&self) -> (Vec<HolderEvent>, usize) {
         self.with(|inner| (inner.holder_events.clone(), inner.spared_leases))
     }
@@ -369,9 +368,9 @@ impl ReplicaApi for TestReplica {
     }
 
     async fn renew_lease(&self, _: u64, lease: i64, _: Instant) -> Result<Option<KvLeaseTime>, Unavailable> {
-        // As a replica does, it holds the renewal until there is a leader.
+        // Like a real replica, delay the renewal until there is a leader.
         let mut leadership = self.leadership.subscribe();
-        let _ = leadership.wait_for(|now| now.leader.is_some()).await;
+        let _ = leadership.wait_for(|current| current.leader.is_some()).await;
         self.time(lease)
     }
 

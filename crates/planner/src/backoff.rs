@@ -24,25 +24,25 @@ pub(crate) struct BalanceBackoff {
     since: LogTime,
     seen: Extremes,
     /// The delay while the extremes stay the same.
-    length_ms: u64,
+    delay_ms: u64,
     /// When the delay ends, if a search is waiting for that.
     pub(crate) due: Option<LogTime>,
 }
 
 impl BalanceBackoff {
     pub(crate) fn should_search(&mut self, now: LogTime, uneven: &Extremes) -> bool {
-        let length_ms = match *uneven == self.seen {
-            true => self.length_ms,
-            false => self.length_ms.min(BACKOFF_MS),
+        let delay_ms = match *uneven == self.seen {
+            true => self.delay_ms,
+            false => self.delay_ms.min(BACKOFF_MS),
         };
-        let end = LogTime(self.since.0.saturating_add(length_ms));
+        let end = LogTime(self.since.0.saturating_add(delay_ms));
         self.due = (!uneven.is_empty() && now < end).then_some(end);
         !uneven.is_empty() && self.due.is_none()
     }
 
     pub(crate) fn found_nothing(&mut self, now: LogTime, uneven: Extremes) {
-        self.length_ms = match uneven == self.seen {
-            true => (2 * self.length_ms).clamp(BACKOFF_MS, BACKOFF_MS_MAX),
+        self.delay_ms = match uneven == self.seen {
+            true => (2 * self.delay_ms).clamp(BACKOFF_MS, BACKOFF_MS_MAX),
             false => BACKOFF_MS,
         };
         (self.since, self.seen) = (now, uneven);
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_while_searches_find_nothing_and_nothing_changes() {
-        let seen = |full| Extremes::from([(WorkKind::QuerySegment, (Utilization(1), Utilization(full)))]);
+        let seen = |highest| Extremes::from([(WorkKind::QuerySegment, (Utilization(1), Utilization(highest)))]);
         let mut backoff = BalanceBackoff::default();
         let mut now = LogTime(5_000);
         for want_ms in [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 32_000] {
@@ -71,7 +71,7 @@ mod tests {
         assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS - 1), &seen(3)));
         assert!(
             backoff.should_search(LogTime(now.0 + BACKOFF_MS), &seen(3)),
-            "something has changed"
+            "changed extremes shorten the delay"
         );
         assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS_MAX), &Extremes::new()));
         assert_eq!(backoff.due, None, "there is nothing to wait for");

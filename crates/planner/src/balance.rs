@@ -2,11 +2,11 @@
 //!
 //! Utilization is the weight of a worker's assignments of one kind divided by its capacity. A move needs a
 //! difference of at least a tenth, and must not leave the source less utilized than the target, so no move is
-//! ever undone. Channels of one collection that are on different workers stay apart.
+//! ever undone. A move never makes the channels of one collection less spread out.
 //!
-//! Only a few moves to one worker are in flight at once. A kind is not balanced while assignments of it are
-//! being placed. Nothing moves while balancing is paused, and a manually moved assignment stays for its set
-//! time. Index tasks are not balanced, because they finish by themselves.
+//! Only a few moves to one worker are in flight at once. A kind of work is not balanced while items of that
+//! kind are being placed. Nothing moves while balancing is paused, and a manually moved assignment is pinned
+//! for a fixed time. Index tasks are not balanced, because they finish by themselves.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +67,7 @@ pub(crate) fn is_worth_moving(
     let (source, target) = (&context.pool.live[from], &context.pool.live[to]);
     is_uneven(source.utilization(kind), target.utilization(kind))
         && target.utilization_with(kind, weight) <= source.utilization_without(kind, weight)
-        && context.keeps_apart(work, from, to)
+        && context.keeps_channels_spread(work, from, to)
 }
 
 /// Plans the worthwhile moves of one kind. Returns false if the search finished without finding any.
@@ -130,23 +130,23 @@ mod tests {
     fn workers_are_balanced_and_then_left_alone() {
         let cases: &[(&str, u64, &[&str], &str)] = &[
             ("no other worker", 12, &[], "d1:12"),
-            ("one more", 12, &["d2"], "d1:6 d2:6"),
-            ("two more", 12, &["d2", "d3"], "d1:4 d2:4 d3:4"),
+            ("one worker joins", 12, &["d2"], "d1:6 d2:6"),
+            ("two workers join", 12, &["d2", "d3"], "d1:4 d2:4 d3:4"),
             ("an odd number of assignments", 3, &["d2"], "d1:2 d2:1"),
             ("a single assignment does not move", 1, &["d2"], "d1:1"),
         ];
-        for (name, works, later, want) in cases {
+        for (name, channels, joining, want) in cases {
             let mut world = World::new();
             world.join("d1", "", &[]);
-            for collection in 0..*works {
+            for collection in 0..*channels {
                 world.create(&format!("c{collection}"), 1);
             }
             world.settle();
-            later.iter().for_each(|name| world.join(name, "", &[]));
+            joining.iter().for_each(|name| world.join(name, "", &[]));
             world.settle();
-            assert_eq!(world.spread(WorkKind::DataChannel), *want, "{name}");
+            assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), *want, "{name}");
             world.now_ms += 10_000;
-            assert_eq!(world.settle(), 0, "{name}: it is even");
+            assert_eq!(world.settle(), 0, "{name}: no moves remain once balanced");
         }
     }
 
@@ -160,17 +160,17 @@ mod tests {
             (0, 0, false),
             (5, 9, false),
         ];
-        for (full, empty, want) in cases {
+        for (high, low, want) in cases {
             assert_eq!(
-                is_uneven(Utilization(full), Utilization(empty)),
+                is_uneven(Utilization(high), Utilization(low)),
                 want,
-                "{full} and {empty}"
+                "{high} and {low}"
             );
         }
     }
 
     #[test]
-    fn nothing_is_due_once_it_is_even() {
+    fn no_search_is_overdue_once_the_load_is_balanced() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         world.join("d2", "", &[]);
@@ -183,7 +183,7 @@ mod tests {
         assert!(world.state.balance.due.is_some());
         world.create("c3", 1);
         world.settle();
-        assert_eq!(world.spread(WorkKind::DataChannel), "d1:2 d2:2");
+        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
         world.now_ms += 10_000;
         let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
         assert!(plan.due.is_none_or(|due| due > world.now()), "{plan:?}");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manually_moved_assignment_stays_for_its_set_time() {
+    fn a_manually_moved_assignment_stays_until_its_pin_expires() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         let works: Vec<_> = (0..4)
@@ -221,10 +221,10 @@ mod tests {
             world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
         }
         assert_eq!(world.settle(), 0);
-        assert_eq!(world.spread(WorkKind::DataChannel), "d2:4");
+        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d2:4");
         world.now_ms += MANUAL_MOVE_PIN_MS;
         world.settle();
-        assert_eq!(world.spread(WorkKind::DataChannel), "d1:2 d2:2");
+        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
     }
 
     #[test]

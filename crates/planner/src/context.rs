@@ -14,7 +14,7 @@ use crate::replica_split::{Candidate, split_workers};
 use crate::state::{InFlightMove, PlannerState};
 use crate::workers::{LiveWorker, WorkerPool};
 
-/// What the rules of one run share.
+/// The state that the planner's rules share during one run. Workers are named by their index in `pool.live`.
 pub(crate) struct Context<'a> {
     pub(crate) image: &'a CoordinatorState,
     pub(crate) now: LogTime,
@@ -25,7 +25,7 @@ pub(crate) struct Context<'a> {
     pub(crate) more: bool,
     /// When to run again even if the state does not change.
     pub(crate) due: Option<LogTime>,
-    /// Workers that still have assignments of a collection's replica to which they no longer belong.
+    /// Each worker (by index) that still serves a replica to which it no longer belongs, with the collection.
     pub(crate) misplaced: Vec<(usize, CollectionId)>,
     /// The kinds of assignment that this plan places.
     pub(crate) placed: Vec<WorkKind>,
@@ -34,18 +34,18 @@ pub(crate) struct Context<'a> {
     splits: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
     split_count: usize,
     /// The indexes of the workers that have channels of each collection or replica.
-    neighbours: BTreeMap<(WorkKind, CollectionId, u64), Vec<usize>>,
+    channel_workers: BTreeMap<(WorkKind, CollectionId, u64), Vec<usize>>,
 }
 
 /// Which workers belong to which replica of a collection.
 #[derive(Debug)]
 pub(crate) enum ReplicaSplit {
-    /// There is one replica. A worker may serve it if it serves no other and is in this resource group, if
-    /// any.
+    /// There is one replica. A worker may serve it if it serves no other replica and is in this resource
+    /// group, if one is given.
     Single(Option<String>),
     /// There are several replicas. Holds the role of each worker, by worker index.
     Multiple(Vec<ReplicaRole>),
-    /// This run has reached its limit of splits; the next run continues.
+    /// This run has divided the workers for as many collections as it may; the next run continues.
     Deferred,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Context<'a> {
             groups,
             splits: BTreeMap::new(),
             split_count: 0,
-            neighbours: BTreeMap::new(),
+            channel_workers: BTreeMap::new(),
         }
     }
 
@@ -109,10 +109,10 @@ impl<'a> Context<'a> {
         if let Some(before) = before {
             self.pool.remove_load(before, kind, weight);
         }
-        if let Some(neighbours) = self.neighbours.get_mut(&neighbourhood(work)) {
-            let left = neighbours.iter().position(|index| Some(*index) == before);
-            left.map(|left| neighbours.swap_remove(left));
-            neighbours.push(to);
+        if let Some(channel_workers) = self.channel_workers.get_mut(&channel_group(work)) {
+            let position = channel_workers.iter().position(|index| Some(*index) == before);
+            position.map(|position| channel_workers.swap_remove(position));
+            channel_workers.push(to);
         }
         let to = self.pool.live[to].id;
         self.moves.push(WorkMove { work, from, to });
@@ -223,8 +223,8 @@ impl<'a> Context<'a> {
             .into_iter()
             .flat_map(|kind| self.image.work_items(kind, collection));
         let mut serving = BTreeMap::new();
-        for (read, (work, work_state)) in works.enumerate() {
-            if read == scan_max {
+        for (scanned, (work, work_state)) in works.enumerate() {
+            if scanned == scan_max {
                 let served =
                     |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
                 return live.iter().filter_map(served).collect();
@@ -238,20 +238,20 @@ impl<'a> Context<'a> {
 
     /// Whether moving a channel keeps the channels of its collection or replica at least as spread out as
     /// they are.
-    pub(crate) fn keeps_apart(&mut self, work: Work, from: usize, to: usize) -> bool {
+    pub(crate) fn keeps_channels_spread(&mut self, work: Work, from: usize, to: usize) -> bool {
         if matches!(work.kind(), WorkKind::QuerySegment | WorkKind::IndexTask) {
             return true;
         }
-        let neighbours = self.neighbours(work);
-        let channels_on = |worker| neighbours.iter().filter(|index| **index == worker).count();
+        let channel_workers = self.channel_workers(work);
+        let channels_on = |worker| channel_workers.iter().filter(|index| **index == worker).count();
         channels_on(to) < channels_on(from).max(1)
     }
 
     /// The workers that have a channel of the same collection or replica as `work`, listed once per channel.
-    pub(crate) fn neighbours(&mut self, work: Work) -> &[usize] {
-        let key = neighbourhood(work);
+    pub(crate) fn channel_workers(&mut self, work: Work) -> &[usize] {
+        let key = channel_group(work);
         let (image, pool) = (self.image, &self.pool);
-        self.neighbours.entry(key).or_insert_with(|| {
+        self.channel_workers.entry(key).or_insert_with(|| {
             let (kind, collection, scope) = key;
             image
                 .work_items_of_scope(kind, collection, scope)
@@ -262,7 +262,7 @@ impl<'a> Context<'a> {
     }
 }
 
-fn neighbourhood(work: Work) -> (WorkKind, CollectionId, u64) {
+fn channel_group(work: Work) -> (WorkKind, CollectionId, u64) {
     let (collection, scope, _) = work.parts();
     (work.kind(), collection, scope)
 }

@@ -38,7 +38,7 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MoveOutcome {
-    /// The assignment is moving, now or already, or must not be moved.
+    /// A move of the assignment was started or is already in flight, or the assignment must not be moved.
     Handled,
     /// No worker can take it.
     NoWorker,
@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn a_draining_worker_loses_all_assignments_that_others_can_take() {
         let cases: &[(&str, &[&str], &[&str], &str)] = &[
-            ("to the others", &["d1", "d2", "d3"], &["d1"], "d2:6 d3:6"),
-            ("two at once", &["d1", "d2", "d3"], &["d1", "d2"], "d3:12"),
+            ("one of three workers drains", &["d1", "d2", "d3"], &["d1"], "d2:6 d3:6"),
+            ("two of three workers drain", &["d1", "d2", "d3"], &["d1", "d2"], "d3:12"),
             ("no other worker", &["d1"], &["d1"], "d1:12"),
         ];
         for (name, workers, drained, want) in cases {
@@ -103,7 +103,7 @@ mod tests {
             world.settle();
             drained.iter().for_each(|name| world.drain(name));
             world.settle();
-            assert_eq!(world.spread(WorkKind::DataChannel), *want, "{name}");
+            assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), *want, "{name}");
         }
     }
 

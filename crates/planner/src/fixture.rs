@@ -18,7 +18,7 @@ use crate::{Limits, PlannerState, plan};
 /// A state machine, a clock and the planner's state.
 pub(crate) struct World {
     machine: Machine,
-    next: u64,
+    next_index: u64,
     pub(crate) now_ms: u64,
     pub(crate) state: PlannerState,
     pub(crate) limits: Limits,
@@ -32,7 +32,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let mut world = Self {
             machine: Machine::genesis(),
-            next: 0,
+            next_index: 0,
             now_ms: 1_000,
             state: PlannerState::default(),
             limits: Limits::default(),
@@ -55,8 +55,8 @@ impl World {
 
     pub(crate) fn apply(&mut self, command: &Command) -> Reply {
         let entry = command.encode(self.now_ms, None);
-        let applied = self.machine.apply(Index(self.next), &entry).expect("it applies");
-        self.next += 1;
+        let applied = self.machine.apply(Index(self.next_index), &entry).expect("the entry applies");
+        self.next_index += 1;
         applied.outcome.unwrap_or_else(|rejection| panic!("{rejection}"))
     }
 
@@ -83,14 +83,14 @@ impl World {
             worker,
             ttl_ms: 10_000,
         }));
-        let session = self.image().session_of(kind, name).expect("it is open");
-        let id = session.work_as.expect("it takes work");
+        let session = self.image().session_of(kind, name).expect("the session is open");
+        let id = session.work_as.expect("the worker accepts assignments");
         self.ids.insert(name.to_owned(), id);
     }
 
     /// Ends a worker's session.
     pub(crate) fn leave(&mut self, name: &str) {
-        let worker = self.image().worker(self.ids[name]).expect("it exists");
+        let worker = self.image().worker(self.ids[name]).expect("the worker exists");
         let session = worker.session.expect("the session is live");
         let epoch = self.image().session(session).expect("the session is live").epoch;
         self.apply(&Command::from(CloseSession { session, epoch }));
@@ -101,7 +101,7 @@ impl World {
         self.apply(&Command::from(WorkCommand::Drain { worker, draining }));
     }
 
-    /// Loads a collection with this many replicas, or with one for each resource group.
+    /// Loads a collection with this many replicas, or with one replica for each resource group.
     pub(crate) fn load(&mut self, collection: &str, replicas: u32, resource_groups: &[&str]) {
         let load = LoadCollection {
             collection: collection.to_owned(),
@@ -116,7 +116,7 @@ impl World {
     /// the replica ids.
     pub(crate) fn served(&self, collection: CollectionId) -> String {
         let image = self.image();
-        let load = image.load(collection).expect("it is loaded");
+        let load = image.load(collection).expect("the collection is loaded");
         let letter = |replica| {
             let index = load.replicas.iter().position(|known| known.id == replica)?;
             Some(char::from(b'a' + index as u8))
@@ -165,7 +165,7 @@ impl World {
         let image = self.image();
         let name = image
             .describe_collection_by_id(collection)
-            .expect("it exists")
+            .expect("the collection exists")
             .name;
         let partitions = image.list_partitions("", &name, &PageRequest::default());
         let wanted = vec![WantedRows {
@@ -186,7 +186,7 @@ impl World {
     pub(crate) fn seal(&mut self, collection: CollectionId, segment: SegmentId) {
         let segments = vec![segment];
         self.apply(&Command::from(DataCommand::Flush { collection, segments }));
-        // Rows that were already allocated may arrive until then.
+        // Advance the clock until the segment's row allocations have expired.
         self.now_ms += ASSIGNMENT_MS;
     }
 
@@ -229,7 +229,7 @@ impl World {
     }
 
     /// Creates an index on the vectors of the collection `a`.
-    pub(crate) fn index(&mut self) {
+    pub(crate) fn create_index(&mut self) {
         self.apply(&Command::from(IndexCommand::Create(CreateIndex {
             database: String::new(),
             collection: "a".to_owned(),
@@ -292,7 +292,7 @@ impl World {
     }
 
     /// How many assignments of a kind each worker has, as `d1:2 d2:1`.
-    pub(crate) fn spread(&self, kind: WorkKind) -> String {
+    pub(crate) fn assignments_per_worker(&self, kind: WorkKind) -> String {
         let image = self.image();
         let count = |(name, id): (&String, &WorkerId)| {
             let count = image.worker(*id)?.load(kind).count;

@@ -6,8 +6,8 @@
 //! of date. A new leader starts with an empty [`PlannerState`] and reaches the same placement. When workers
 //! are scarce, assignments are placed by priority, and then by how long they have waited.
 //!
-//! A run reads every worker, the unassigned assignments (up to the [`Limits`]) and its own moves in flight.
-//! It never scans all assignments.
+//! A run reads every worker, the unassigned work items (up to the [`Limits`]) and its own moves in flight. It
+//! never scans all assignments.
 //!
 //! The caller decides when to plan. The planner enforces no memory limit: a worker without capacity rejects
 //! the assignment, and the next worker is tried.

@@ -1,25 +1,25 @@
 //! Limits on the work of one planner run.
 
-/// How much one plan may read and change.
+/// How much one plan may read and change. A move gives a work item, such as a segment, to a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Moves in one command, so that applying it takes only a few milliseconds.
+    /// The maximum number of moves in one command, so that applying it takes only a few milliseconds.
     pub moves_per_command: usize,
-    /// Moves in one plan.
+    /// The maximum number of moves in one plan.
     pub moves: usize,
-    /// Commands in one plan that reclaim the assignments of lost workers.
+    /// The maximum number of commands in one plan that reclaim the assignments of lost workers.
     pub reclaims: usize,
-    /// Steps of background jobs in one plan.
+    /// The maximum number of background job steps in one plan.
     pub steps: usize,
-    /// Unassigned assignments of one kind that a plan examines.
+    /// The maximum number of unassigned work items of each kind that a plan examines.
     pub scanned: usize,
-    /// Collections with several replicas for which one plan splits the workers.
+    /// The maximum number of collections whose query nodes one plan divides among their replicas.
     pub splits: usize,
-    /// Moves in flight between live workers.
+    /// The maximum number of moves in flight between live workers.
     pub in_flight: usize,
-    /// Moves in flight to one worker, beyond which the balancer starts no more.
+    /// The number of moves in flight to one worker beyond which the balancer starts no more.
     pub per_worker: usize,
-    /// Assignments of one worker that the balancer examines before it tries the next worker.
+    /// How many assignments of one worker the balancer examines before it tries the next worker.
     pub balance_scans: usize,
 }
 

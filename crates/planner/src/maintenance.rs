@@ -16,13 +16,13 @@ pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
         let commands = remaining.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
         std::iter::repeat_n(WorkCommand::Reclaim { worker }, commands)
     };
-    let mut all = context.pool.gone.iter().flat_map(commands);
-    let batch = all
+    let mut reclaims = context.pool.gone.iter().flat_map(commands);
+    let batch = reclaims
         .by_ref()
         .take(context.limits.reclaims)
         .map(CoordinatorCommand::Work)
         .collect();
-    let more = all.next().is_some();
+    let more = reclaims.next().is_some();
     context.more |= more;
     batch
 }
@@ -101,10 +101,10 @@ mod tests {
         world.settle();
         world.leave("d1");
         let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
-        assert_eq!(plan.commands.len(), 2, "as many commands as it takes");
+        assert_eq!(plan.commands.len(), 2, "600 assignments need two reclaim commands");
         world.join("d2", "", &[]);
         world.settle();
-        assert_eq!(world.spread(WorkKind::DataChannel), "d2:600");
+        assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d2:600");
         assert!(
             world.image().worker(world.ids["d1"]).is_none(),
             "the worker is removed"

@@ -9,7 +9,7 @@ use crate::state::PlannerState;
 /// Plans moves off the workers in [`Context::misplaced`], to other workers of the same replica.
 pub(crate) fn relocate(context: &mut Context<'_>, state: &mut PlannerState) {
     let image = context.image;
-    // A move may split the workers for another collection, which can add to the list.
+    // Iterate by index, because planning a move can find more misplaced workers and append them to the list.
     let mut next = 0;
     while let Some(&(index, collection)) = context.misplaced.get(next) {
         next += 1;
@@ -41,6 +41,6 @@ mod tests {
         assert_eq!(world.served(collection), "q1:a q2:a");
         world.load("a", 2, &[]);
         world.settle();
-        assert_eq!(world.served(collection), "q1:a q2:b");
+        assert_eq!(world.served(collection), "q1:a q2:b", "q2 serves the second replica, b");
     }
 }

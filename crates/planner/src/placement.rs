@@ -1,7 +1,6 @@
-//! Finds workers for unassigned assignments, in queue order.
+//! Finds workers for unassigned work items, in queue order.
 //!
-//! An assignment that cannot be placed does not block those behind it, and is tried again when the state
-//! changes.
+//! An item that cannot be placed does not block those behind it, and is tried again when the state changes.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +9,12 @@ use quorate_coordinator::{CollectionId, WorkKind};
 use crate::context::Context;
 use crate::state::PlannerState;
 
-/// Assigns the unassigned assignments of one kind.
+/// Assigns the unassigned work items of one kind.
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
     let image = context.image;
     let mut last = state.placement_cursors.remove(&kind);
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
-    for (examined, free) in image.unassigned_work_after(kind, last).enumerate() {
+    for (examined, item) in image.unassigned_work_after(kind, last).enumerate() {
         if !context.has_capacity() {
             return;
         }
@@ -24,30 +23,30 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             context.more = true;
             return;
         }
-        last = Some(free);
-        if free.free_at > context.now {
-            context.wake_at(free.free_at);
+        last = Some(item);
+        if item.free_at > context.now {
+            context.wake_at(item.free_at);
             continue;
         }
-        let (collection, scope, _) = free.work.parts();
-        let is_served = matches!(kind, WorkKind::QueryChannel | WorkKind::QuerySegment);
-        if is_served && unplaceable.contains(&(collection, scope)) {
+        let (collection, scope, _) = item.work.parts();
+        let is_per_replica = matches!(kind, WorkKind::QueryChannel | WorkKind::QuerySegment);
+        if is_per_replica && unplaceable.contains(&(collection, scope)) {
             continue;
         }
-        let Some(work_state) = image.work_state(free.work) else {
+        let Some(work_state) = image.work_state(item.work) else {
             continue;
         };
-        match context.choose(free.work, work_state.failures) {
+        match context.choose(item.work, work_state.failures) {
             Some(to) => {
-                context.assign(free.work, None, to, work_state.weight);
+                context.assign(item.work, None, to, work_state.weight);
                 if !context.placed.contains(&kind) {
                     context.placed.push(kind);
                 }
             }
-            None if is_served => {
+            None if is_per_replica => {
                 unplaceable.insert((collection, scope));
             }
-            // No worker can take this one, so none can take the others of its kind.
+            // No worker can accept this item, so no worker can accept other items of its kind.
             None => return,
         }
     }
@@ -69,10 +68,10 @@ mod tests {
         let cases: &[(&str, &[(&str, &[(&str, u64)])], u32, u32, &str)] = &[
             ("no workers", &[], 2, 2, ""),
             ("workers of another kind do not count", &[("q1", &[])], 2, 2, ""),
-            ("one has all", &[("d1", &[])], 2, 2, "d1:4"),
-            ("two share them", &[("d1", &[]), ("d2", &[])], 3, 2, "d1:3 d2:3"),
+            ("one worker gets all channels", &[("d1", &[])], 2, 2, "d1:4"),
+            ("two equal workers", &[("d1", &[]), ("d2", &[])], 3, 2, "d1:3 d2:3"),
             (
-                "more for the larger",
+                "the larger worker gets more",
                 &[("d1", small), ("d2", large)],
                 8,
                 1,
@@ -93,8 +92,8 @@ mod tests {
                 world.create(&format!("c{collection}"), *shards);
             }
             world.run();
-            assert_eq!(world.spread(WorkKind::DataChannel), *want, "{name}");
-            assert_eq!(world.run(), 0, "{name}: once is enough");
+            assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), *want, "{name}");
+            assert_eq!(world.run(), 0, "{name}: one run places everything");
         }
     }
 
@@ -127,10 +126,10 @@ mod tests {
         let collection = world.create("a", 1);
         let work = Work::DataChannel { collection, shard: 0 };
         assert_eq!(world.run(), 1);
-        let first = world.holder(work).expect("it is placed").to_owned();
-        let worker = world.image().worker(world.ids[&first]).expect("it is there");
-        let session = worker.session.expect("it lives");
-        let epoch = world.image().session(session).expect("it lives").epoch;
+        let first = world.holder(work).expect("the channel is placed").to_owned();
+        let worker = world.image().worker(world.ids[&first]).expect("the worker exists");
+        let session = worker.session.expect("the session is live");
+        let epoch = world.image().session(session).expect("the session is live").epoch;
         let status = WorkStatus::Failed { why: "full".into() };
         let reports = vec![WorkReport { work, status }];
         world.apply(&Command::from(WorkCommand::Report {
@@ -142,16 +141,16 @@ mod tests {
         assert_eq!((plan.moves, plan.due), (0, Some(LogTime(world.now_ms + 250))));
         world.now_ms += 250;
         assert_eq!(world.run(), 1);
-        assert_ne!(world.holder(work).expect("it is placed"), first);
+        assert_ne!(world.holder(work).expect("the channel is placed"), first);
     }
     #[test]
-    fn replicas_have_workers_of_their_own() {
+    fn replicas_do_not_share_workers() {
         let cases: &[(&str, &[(&str, &str)], u32, &str)] = &[
             ("no workers", &[], 2, ""),
-            ("the second one waits", &[("q1", "")], 2, "q1:a"),
-            ("one each", &[("q1", ""), ("q2", "")], 2, "q1:a q2:b"),
+            ("the second replica has no worker", &[("q1", "")], 2, "q1:a"),
+            ("one worker per replica", &[("q1", ""), ("q2", "")], 2, "q1:a q2:b"),
             (
-                "a zone each",
+                "one zone per replica",
                 &[("q1", "x"), ("q2", "x"), ("q3", "y"), ("q4", "y")],
                 2,
                 "q1:a q2:a q3:b q4:b",
@@ -171,7 +170,7 @@ mod tests {
             let created = world
                 .image()
                 .describe_collection_by_id(collection)
-                .expect("it is there");
+                .expect("the collection exists");
             world.load(&created.name, *replicas, &[]);
             world.settle();
             assert_eq!(world.served(collection), *want, "{name}");
@@ -200,6 +199,6 @@ mod tests {
         world.apply(&transfer("q2", ""));
         world.now_ms += 1_000;
         world.settle();
-        assert_eq!(world.served(collection), "q1:a", "it follows its group");
+        assert_eq!(world.served(collection), "q1:a", "the replica moves to the group's new worker");
     }
 }

@@ -1,9 +1,9 @@
 //! Splits the query nodes among the replicas of one collection.
 //!
 //! No worker serves two replicas of a collection, because its failure would affect both. Each replica gets
-//! its share of the workers before anything is assigned, so the first cannot take them all. With at least as
-//! many zones as replicas, each zone serves one replica, so a zone outage leaves the others intact. A replica
-//! with less than half of its share takes workers from the largest, even across zones.
+//! its share of the workers before anything is assigned, so the first replica cannot take them all. With at
+//! least as many zones as replicas, each zone serves one replica, so a zone outage leaves the others intact.
+//! A replica with less than half of its share takes workers from the largest replica, even across zones.
 
 use std::collections::BTreeMap;
 
@@ -33,14 +33,14 @@ pub(crate) fn split_workers(
     let first = (rotation % count as u64) as usize;
     let mut allocation = Allocation {
         // The index in `replicas` for each candidate.
-        to: candidates
+        replica_of: candidates
             .iter()
             .map(|candidate| replicas.binary_search(&candidate.serves?).ok())
             .collect(),
         counts: vec![0; count],
         order: (first..count).chain(0..first).collect(),
     };
-    for replica in allocation.to.iter().flatten() {
+    for replica in allocation.replica_of.iter().flatten() {
         allocation.counts[*replica] += 1;
     }
     let mut zones: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
@@ -56,14 +56,14 @@ pub(crate) fn split_workers(
     }
     allocation.rebalance(candidates);
     allocation
-        .to
+        .replica_of
         .iter()
         .map(|replica| Some(replicas[(*replica)?]))
         .collect()
 }
 
 struct Allocation {
-    to: Vec<Option<usize>>,
+    replica_of: Vec<Option<usize>>,
     counts: Vec<usize>,
     /// The order in which replicas win ties.
     order: Vec<usize>,
@@ -79,8 +79,8 @@ impl Allocation {
         smallest.expect("there is a replica")
     }
 
-    fn give(&mut self, index: usize, replica: usize) {
-        if let Some(before) = self.to[index].replace(replica) {
+    fn assign(&mut self, index: usize, replica: usize) {
+        if let Some(before) = self.replica_of[index].replace(replica) {
             self.counts[before] -= 1;
         }
         self.counts[replica] += 1;
@@ -89,8 +89,8 @@ impl Allocation {
     /// Gives each unallocated worker to the replica that has the fewest.
     fn allocate(&mut self, candidates: impl Iterator<Item = usize>) {
         for index in candidates {
-            if self.to[index].is_none() {
-                self.give(index, self.smallest());
+            if self.replica_of[index].is_none() {
+                self.assign(index, self.smallest());
             }
         }
     }
@@ -99,15 +99,15 @@ impl Allocation {
     /// has any, to the smallest replica.
     fn allocate_zone(&mut self, zone: &[usize]) {
         let mut in_zone = vec![0; self.counts.len()];
-        for replica in zone.iter().filter_map(|index| self.to[*index]) {
+        for replica in zone.iter().filter_map(|index| self.replica_of[*index]) {
             in_zone[replica] += 1;
         }
         let dominant = self.order.iter().copied().max_by_key(|replica| in_zone[*replica]);
         let owner = dominant.filter(|replica| in_zone[*replica] > 0);
         let owner = owner.unwrap_or_else(|| self.smallest());
         for &index in zone {
-            if self.to[index].is_none() {
-                self.give(index, owner);
+            if self.replica_of[index].is_none() {
+                self.assign(index, owner);
             }
         }
     }
@@ -128,9 +128,9 @@ impl Allocation {
             if fewest >= share.div_ceil(2).max(1) || most < fewest + 2 {
                 return;
             }
-            let donors = (0..candidates.len()).filter(|index| self.to[*index] == Some(largest));
+            let donors = (0..candidates.len()).filter(|index| self.replica_of[*index] == Some(largest));
             let index = donors.max_by_key(|index| (candidates[*index].serves.is_none(), *index));
-            self.give(index.expect("the largest replica has workers"), smallest);
+            self.assign(index.expect("the largest replica has workers"), smallest);
         }
     }
 }
@@ -139,7 +139,7 @@ impl Allocation {
 mod tests {
     use super::*;
 
-    /// Parses workers such as `a1 a- b2`: each has a zone, and then the replica that it serves.
+    /// Parses workers such as `a1 a- b2`: a zone (`_` for none), then the replica served (`-` for none).
     fn candidates(text: &str) -> Vec<Candidate<'_>> {
         text.split_whitespace()
             .map(|word| {
@@ -157,7 +157,7 @@ mod tests {
         let cases: &[(&str, &str, u64, &str)] = &[
             ("no workers", "", 2, ""),
             ("no replicas", "_- _-", 0, "- -"),
-            ("one replica has all", "_- _1 _-", 1, "1 1 1"),
+            ("a single replica gets all workers", "_- _1 _-", 1, "1 1 1"),
             ("equal shares", "_- _- _- _-", 2, "1 2 1 2"),
             ("more replicas than workers", "_- _-", 3, "1 2"),
             (
@@ -172,9 +172,9 @@ mod tests {
                 2,
                 "1 1 2 2",
             ),
-            ("a zone each", "a- a- b- b-", 2, "1 1 2 2"),
+            ("one zone per replica", "a- a- b- b-", 2, "1 1 2 2"),
             (
-                "the third zone goes to one of them whole",
+                "the whole third zone goes to one replica",
                 "a- a- b- b- c- c-",
                 2,
                 "1 1 2 2 1 1",
@@ -186,9 +186,9 @@ mod tests {
                 "2 2 1 1",
             ),
             ("too few zones for all replicas", "a- a- b- b-", 3, "1 2 3 1"),
-            ("the first one had taken all", "_1 _1 _1 _1", 2, "1 1 1 2"),
+            ("replica 1 had all workers, and gives one up", "_1 _1 _1 _1", 2, "1 1 1 2"),
             (
-                "a second worker follows the first",
+                "replica 2 is below half its share, and gains a worker",
                 "_1 _1 _1 _1 _1 _1 _1 _2",
                 2,
                 "1 1 1 1 1 1 2 2",
@@ -224,7 +224,7 @@ mod tests {
         for rotation in 0..4 {
             let split = split_workers(&candidates("_- _- _-"), &replicas, rotation);
             let first = replicas[(rotation % 2) as usize];
-            assert_eq!(split.iter().filter(|has| **has == Some(first)).count(), 2);
+            assert_eq!(split.iter().filter(|replica| **replica == Some(first)).count(), 2);
         }
     }
 }

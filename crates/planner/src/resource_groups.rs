@@ -1,7 +1,9 @@
-//! Finds assignments on workers outside the resource group of their replica, after either has changed groups.
+//! Finds assignments on workers outside the resource group of their replica, after the worker or the replica
+//! has changed groups.
 //!
 //! The scan cycles through the collections, a few at a time, so it needs no record of changes and survives a
-//! leader change. It does not run while there is only one group. [`crate::misplaced`] moves what it finds.
+//! leader change. It does not run while there is only one group. [`crate::misplaced`] then moves these
+//! assignments.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +12,7 @@ use quorate_types::LogTime;
 use crate::context::Context;
 use crate::state::PlannerState;
 
-/// The number of collections that one run checks.
-const COLLECTIONS: usize = 32;
+const COLLECTIONS_PER_RUN: usize = 32;
 const INTERVAL_MS: u64 = 100;
 
 /// Checks the next few collections, if the scan is due.
@@ -25,7 +26,7 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
     }
     let image = context.image;
     let mut loads = image.loads_after(state.group_scan_cursor);
-    for load in loads.by_ref().take(COLLECTIONS) {
+    for load in loads.by_ref().take(COLLECTIONS_PER_RUN) {
         state.group_scan_cursor = load.collection;
         let replicas = load.replicas.iter();
         let groups: BTreeMap<_, _> = replicas

@@ -1,4 +1,4 @@
-//! Placement of index tasks and query segments after a flush.
+//! Tests of the placement of index tasks and query segments after a flush.
 
 use quorate_coordinator::{BuiltIndex, CollectionId, WorkCommand, WorkKind, WorkReport, WorkStatus};
 use quorate_machine::Command;
@@ -30,14 +30,13 @@ impl World {
         }
     }
 
-    /// Reports all tasks of an index node as built.
-    fn built(&mut self, name: &str) {
+    fn report_all_built(&mut self, name: &str) {
         let worker = self.ids[name];
         let session = self.session(worker);
         let built = || WorkStatus::Built(BuiltIndex::default());
         let image = self.image();
-        let reports = image.assignments(worker).map(|given| WorkReport {
-            work: given.work,
+        let reports = image.assignments(worker).map(|assignment| WorkReport {
+            work: assignment.work,
             status: built(),
         });
         let reports = reports.collect();
@@ -53,70 +52,70 @@ impl World {
 fn index_nodes_build_as_many_at_once_as_they_have_slots() {
     let cases: &[(&str, Workers<'_>, usize, &str)] = &[
         ("no workers", &[], 2, ""),
-        ("query nodes build none", &[("q1", 9)], 2, ""),
-        ("one after the other", &[("i1", 1)], 3, "i1:1"),
-        ("to the least utilized", &[("i1", 2), ("i2", 4)], 3, "i1:1 i2:2"),
-        ("until all are busy", &[("i1", 1), ("i2", 3)], 9, "i1:1 i2:3"),
+        ("query nodes get no index tasks", &[("q1", 9)], 2, ""),
+        ("one slot builds one task at a time", &[("i1", 1)], 3, "i1:1"),
+        ("the least utilized node is chosen", &[("i1", 2), ("i2", 4)], 3, "i1:1 i2:2"),
+        ("more tasks than slots", &[("i1", 1), ("i2", 3)], 9, "i1:1 i2:3"),
     ];
     for (name, workers, segments, want) in cases {
         let (mut world, collection) = World::with(workers);
-        world.index();
+        world.create_index();
         for _ in 0..*segments {
             world.flush(collection, 5_000);
         }
         world.settle();
-        assert_eq!(world.spread(WorkKind::IndexTask), *want, "{name}");
+        assert_eq!(world.assignments_per_worker(WorkKind::IndexTask), *want, "{name}");
     }
 }
 
 #[test]
 fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
     let (mut world, collection) = World::with(&[("i1", 2), ("i2", 2)]);
-    world.index();
+    world.create_index();
     for _ in 0..7 {
         world.flush(collection, 5_000);
     }
-    let mut spread = Vec::new();
+    let mut tasks_per_node = Vec::new();
     world.settle();
     world.drain("i2");
     world.settle();
-    spread.push(world.spread(WorkKind::IndexTask));
+    tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
     for done in ["i2", "i1", "i1"] {
-        world.built(done);
+        world.report_all_built(done);
         world.settle();
-        spread.push(world.spread(WorkKind::IndexTask));
+        tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
     }
-    assert_eq!(spread, ["i1:2 i2:2", "i1:2", "i1:2", "i1:1"]);
+    assert_eq!(tasks_per_node, ["i1:2 i2:2", "i1:2", "i1:2", "i1:1"]);
 }
 
 #[test]
 fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
     let cases: &[(&str, Workers<'_>, Workers<'_>, &[u64], &str)] = &[
-        ("by one", &[("q1", 8)], &[], &[1_000; 8], "q1:8"),
-        ("by two", &[("q1", 8), ("q2", 8)], &[], &[1_000; 8], "q1:4 q2:4"),
+        ("one node", &[("q1", 8)], &[], &[1_000; 8], "q1:8"),
+        ("two equal nodes", &[("q1", 8), ("q2", 8)], &[], &[1_000; 8], "q1:4 q2:4"),
         (
-            "more by the larger",
+            "the larger node gets more",
             &[("q1", 8), ("q2", 24)],
             &[],
             &[1_000; 8],
             "q1:2 q2:6",
         ),
         (
-            "one came later",
+            "an equal node joins later",
             &[("q1", 8)],
             &[("q2", 8)],
             &[1_000; 8],
             "q1:4 q2:4",
         ),
         (
-            "a larger one came later",
+            "a larger node joins later",
             &[("q1", 8)],
             &[("q2", 24)],
             &[1_000; 8],
             "q1:2 q2:6",
         ),
         (
-            "a large one outweighs the small ones",
+            "one large segment weighs as much as four small segments",
             &[("q1", 8)],
             &[("q2", 8)],
             &[4_000, 1_000, 1_000, 1_000, 1_000],
@@ -130,18 +129,18 @@ fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
             "q1:1",
         ),
     ];
-    for (name, workers, later, segments, want) in cases {
+    for (name, workers, joining, segments, want) in cases {
         let (mut world, collection) = World::with(workers);
         world.load("a", 1, &[]);
         for rows in *segments {
             world.flush(collection, *rows);
         }
         world.settle();
-        world.join_all(later);
+        world.join_all(joining);
         world.settle();
-        assert_eq!(world.spread(WorkKind::QuerySegment), *want, "{name}");
+        assert_eq!(world.assignments_per_worker(WorkKind::QuerySegment), *want, "{name}");
         world.now_ms += 10_000;
-        assert_eq!(world.settle(), 0, "{name}: it is even");
+        assert_eq!(world.settle(), 0, "{name}: no moves remain once balanced");
     }
 }
 
@@ -156,5 +155,5 @@ fn a_segment_of_large_rows_outweighs_others_with_the_same_row_count() {
     world.settle();
     world.join_all(&[("q2", 8)]);
     world.settle();
-    assert_eq!(world.spread(WorkKind::QuerySegment), "q1:1 q2:3");
+    assert_eq!(world.assignments_per_worker(WorkKind::QuerySegment), "q1:1 q2:3");
 }

@@ -26,7 +26,7 @@ pub(crate) enum Obstacle {
     ReservedFor(QueryReplicaId),
     /// It is in another resource group.
     Group,
-    /// This run has not split the workers for the collection.
+    /// This run has not yet divided the workers among the collection's replicas.
     Deferred,
 }
 
@@ -36,15 +36,15 @@ impl Context<'_> {
     pub(crate) fn choose(&mut self, work: Work, failures: u32) -> Option<usize> {
         let kind = work.kind();
         let split = self.split_for(work);
-        let neighbours = match work {
-            Work::DataChannel { .. } | Work::QueryChannel { .. } => self.neighbours(work).to_vec(),
+        let channel_workers = match work {
+            Work::DataChannel { .. } | Work::QueryChannel { .. } => self.channel_workers(work).to_vec(),
             Work::QuerySegment { .. } | Work::IndexTask { .. } => Vec::new(),
         };
         self.pool.sort_by_utilization(kind);
         let is_eligible = |index: &usize| self.obstacle(*index, work, &split).is_none();
         let tries = failures as usize % TRIED_MAX + 1;
-        let apart = |index: &usize| !neighbours.contains(index) && is_eligible(index);
-        let best = self.pool.in_order(kind).filter(apart).take(tries).last();
+        let is_preferred = |index: &usize| !channel_workers.contains(index) && is_eligible(index);
+        let best = self.pool.in_order(kind).filter(is_preferred).take(tries).last();
         best.or_else(|| self.pool.in_order(kind).filter(is_eligible).take(tries).last())
     }
 
@@ -70,19 +70,19 @@ impl Context<'_> {
             }
             Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica,
         };
-        let another = |has: &QueryReplicaId| *has != replica;
+        let is_other_replica = |id: &QueryReplicaId| *id != replica;
         match split {
             ReplicaSplit::Single(Some(group)) if !self.is_in_group(index, group) => Some(Obstacle::Group),
             ReplicaSplit::Single(_) => {
                 let served = self.image.replica_at(worker.id, work.collection());
-                served.filter(another).map(Obstacle::Serves)
+                served.filter(is_other_replica).map(Obstacle::Serves)
             }
             ReplicaSplit::Multiple(roles) => {
                 let ReplicaRole { replica, serves } = roles[index];
-                match (serves.filter(another), replica) {
+                match (serves.filter(is_other_replica), replica) {
                     (Some(serves), _) => Some(Obstacle::Serves(serves)),
                     (None, None) => Some(Obstacle::Group),
-                    (None, Some(replica)) => Some(replica).filter(another).map(Obstacle::ReservedFor),
+                    (None, Some(replica)) => Some(replica).filter(is_other_replica).map(Obstacle::ReservedFor),
                 }
             }
             ReplicaSplit::Deferred => Some(Obstacle::Deferred),

@@ -1,4 +1,4 @@
-//! What the planner keeps from one run to the next.
+//! The state that the planner keeps from one run to the next.
 //!
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
 //! workers and of moves in flight.
@@ -19,13 +19,13 @@ const COOLDOWN_MS: u64 = 2_000;
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
 pub struct PlannerState {
-    /// What each worker reported when it opened its current session.
+    /// The name, zone and capacity that each worker reported when it opened its current session.
     pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
     /// The moves between live workers that the planner is tracking.
     pub(crate) in_flight: BTreeMap<Work, InFlightMove>,
     /// Assignments whose move failed, and when they may move again.
     cooldowns: BTreeMap<Work, LogTime>,
-    /// Where the next run continues among the unassigned assignments of each kind, if the last run did not
+    /// Where the next run continues among the unassigned work items of each kind, if the last run did not
     /// finish.
     pub(crate) placement_cursors: BTreeMap<WorkKind, UnassignedWork>,
     /// The last collection that the resource group scan checked, and when the scan continues.

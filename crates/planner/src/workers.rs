@@ -26,7 +26,7 @@ struct Load {
     weight: u64,
 }
 
-/// Every assignment weighs at least 1, or one worker would get all those without a weight.
+/// Every assignment weighs at least 1, or one worker would get all assignments of weight 0.
 fn effective_weight(weight: u64) -> u64 {
     weight.max(1)
 }
@@ -46,7 +46,6 @@ impl LiveWorker {
         }
     }
 
-    /// The number of assignments of a kind that the worker has.
     pub(crate) fn count(&self, kind: WorkKind) -> u64 {
         self.loads.get(&kind).map_or(0, |load| load.count)
     }
@@ -97,10 +96,10 @@ impl WorkerPool {
                 gone.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
                 continue;
             };
-            let known = profiles
+            let cached = profiles
                 .remove(&worker.id)
                 .filter(|profile| profile.session == session);
-            let profile = known.or_else(|| {
+            let profile = cached.or_else(|| {
                 image
                     .session(session)
                     .map(|session| Arc::new(WorkerProfile::of(session)))

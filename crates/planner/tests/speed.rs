@@ -17,8 +17,7 @@ use quorate_state::feature::FEATURE_LEVEL_MAX;
 use quorate_types::{Epoch, Index, LogTime};
 
 const COLLECTIONS: u64 = 10_000;
-/// Segments per collection.
-const SEGMENTS: u64 = 100;
+const SEGMENTS_PER_COLLECTION: u64 = 100;
 
 /// The CPU time of this thread, which other load on the machine does not affect.
 fn on_cpu_ns() -> u64 {
@@ -32,7 +31,7 @@ fn since_ms(start: u64) -> f64 {
 
 struct World {
     machine: Machine,
-    next: u64,
+    next_index: u64,
     now_ms: u64,
     state: PlannerState,
     limits: Limits,
@@ -51,8 +50,8 @@ struct Totals {
 impl World {
     fn apply(&mut self, command: &Command) -> Reply {
         let entry = command.encode(self.now_ms, None);
-        let applied = self.machine.apply(Index(self.next), &entry).unwrap();
-        self.next += 1;
+        let applied = self.machine.apply(Index(self.next_index), &entry).unwrap();
+        self.next_index += 1;
         applied.outcome.unwrap_or_else(|rejection| panic!("{rejection}"))
     }
 
@@ -184,10 +183,10 @@ fn create(name: String) -> Command {
 #[test]
 #[ignore = "a measurement; run it in release"]
 fn planning_cost_on_a_large_state() {
-    let (collections, segments, replicas) = (COLLECTIONS, SEGMENTS, 1);
+    let (collections, segments, replicas) = (COLLECTIONS, SEGMENTS_PER_COLLECTION, 1);
     let mut world = World {
         machine: Machine::genesis(),
-        next: 0,
+        next_index: 0,
         now_ms: 0,
         state: PlannerState::default(),
         limits: Limits::default(),
@@ -196,7 +195,7 @@ fn planning_cost_on_a_large_state() {
         level: FEATURE_LEVEL_MAX,
     });
     let writer = world.join(WorkerKind::DataNode, 0);
-    let mut all = Vec::new();
+    let mut collection_ids = Vec::new();
     for _ in 0..collections {
         // The collection is named after the id that it will get.
         let Reply::Coordinator(CoordinatorReply::IdsAllocated { first, .. }) =
@@ -206,10 +205,10 @@ fn planning_cost_on_a_large_state() {
         };
         let collection = CollectionId(first + 1);
         world.apply(&create(name(collection)));
-        all.push(collection);
+        collection_ids.push(collection);
     }
     println!("channels: {:.0?}", world.settle());
-    for collection in &all {
+    for collection in &collection_ids {
         world.add_segments(*collection, writer, segments);
     }
     println!("{:?}", world.machine.image().counts());
@@ -220,7 +219,7 @@ fn planning_cost_on_a_large_state() {
     let nodes: Vec<_> = (0..200)
         .map(|node| world.join(WorkerKind::QueryNode, node))
         .collect();
-    for collection in &all {
+    for collection in &collection_ids {
         let load = LoadCollection {
             collection: name(*collection),
             replicas,
@@ -240,10 +239,10 @@ fn planning_cost_on_a_large_state() {
     let (session, epoch) = nodes[7];
     let image = world.machine.image();
     let dying = image.session(session).unwrap().work_as.unwrap();
-    let left = image.worker(dying).unwrap().load(WorkKind::QuerySegment).count;
+    let segment_count = image.worker(dying).unwrap().load(WorkKind::QuerySegment).count;
     drop(image);
     world.apply(&Command::from(CloseSession { session, epoch }));
-    println!("a node with {left} segments dies: {:.1?}", world.settle());
+    println!("a node with {segment_count} segments dies: {:.1?}", world.settle());
     assert_eq!(
         world
             .machine

@@ -25,7 +25,7 @@ impl WorkKind {
         }
     }
 
-    /// Whether this is a task that runs to completion, so that holding it does not yet mean success.
+    /// Whether this is a task that runs to completion, so that a worker holding it has not yet succeeded.
     pub fn ends(self) -> bool {
         self == Self::IndexTask
     }
@@ -85,7 +85,8 @@ impl Work {
     }
 
     /// The three numbers that identify the item in keys, log entries and the API: the collection, the scope
-    /// (the served replica, the indexed segment, or 0), and the part (the shard, the segment or the index).
+    /// (the served replica, the indexed segment, or 0), and the id within that scope (the shard, the segment
+    /// or the index).
     pub fn parts(&self) -> (CollectionId, u64, u64) {
         match *self {
             Self::DataChannel { collection, shard } => (collection, 0, shard.into()),
@@ -108,26 +109,26 @@ impl Work {
     }
 
     /// The inverse of [`Self::parts`]. Returns `None` if the numbers are invalid for the kind.
-    pub fn from_parts(kind: WorkKind, collection: CollectionId, scope: u64, part: u64) -> Option<Self> {
+    pub fn from_parts(kind: WorkKind, collection: CollectionId, scope: u64, local_id: u64) -> Option<Self> {
         Some(match kind {
             WorkKind::DataChannel => Self::DataChannel {
                 collection,
-                shard: (scope == 0).then(|| u32::try_from(part).ok()).flatten()?,
+                shard: (scope == 0).then(|| u32::try_from(local_id).ok()).flatten()?,
             },
             WorkKind::QueryChannel => Self::QueryChannel {
                 collection,
                 replica: QueryReplicaId(scope),
-                shard: u32::try_from(part).ok()?,
+                shard: u32::try_from(local_id).ok()?,
             },
             WorkKind::QuerySegment => Self::QuerySegment {
                 collection,
                 replica: QueryReplicaId(scope),
-                segment: SegmentId(part),
+                segment: SegmentId(local_id),
             },
             WorkKind::IndexTask => Self::IndexTask {
                 collection,
                 segment: SegmentId(scope),
-                index: IndexId(part),
+                index: IndexId(local_id),
             },
         })
     }
@@ -170,13 +171,13 @@ code_key!(WorkKind);
 /// range.
 impl FixedKey for Work {
     fn write(self, out: &mut Vec<u8>) {
-        let (collection, scope, part) = self.parts();
-        (self.kind(), (collection, (scope, part))).write(out);
+        let (collection, scope, local_id) = self.parts();
+        (self.kind(), (collection, (scope, local_id))).write(out);
     }
 
     fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let ((kind, (collection, (scope, part))), rest) =
+        let ((kind, (collection, (scope, local_id))), rest) =
             <(WorkKind, (CollectionId, (u64, u64)))>::read(bytes)?;
-        Some((Self::from_parts(kind, collection, scope, part)?, rest))
+        Some((Self::from_parts(kind, collection, scope, local_id)?, rest))
     }
 }

@@ -1,7 +1,7 @@
 //! Background jobs, which change many rows in small steps so that no single command blocks the others.
 //!
 //! Each step touches a bounded number of rows, and stores where it stopped, so any leader can continue. A
-//! step that is proposed twice does the next part, and never the same one again. A handler only creates the
+//! step that is proposed twice continues with the next rows, and repeats nothing. A handler only creates the
 //! job, with [`begin`]. The leader proposes the steps.
 
 use quorate_format::v1;
@@ -21,10 +21,10 @@ codes! {
         DropPartitionSegments = 11 => "segments of a dropped partition",
         SealSegments = 12 => "the flush of a collection",
         FlushAll = 13 => "the flush of all collections",
-        LoadReplicas = 20 => "what a replica is to serve",
-        ReleaseReplicas = 21 => "what a replica that is no more served",
-        BuildIndex = 30 => "builds of an index for the segments that are there",
-        RemoveIndex = 31 => "what was built of an index that is dropped",
+        LoadReplicas = 20 => "the loading of a replica",
+        ReleaseReplicas = 21 => "the release of a replica",
+        BuildIndex = 30 => "index builds for existing segments",
+        RemoveIndex = 31 => "build results of a dropped index",
     }
 }
 
@@ -41,7 +41,7 @@ pub struct Job {
     pub part: u64,
 }
 
-/// The id after which the next step of a job continues.
+/// A job's cursor: the id after which its next step of a job continues. Its stored form is `ChoreRow`.
 pub(crate) struct Progress {
     pub(crate) after: u64,
 }
@@ -62,7 +62,8 @@ pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, 
     JOBS.put(txn, (kind, (collection, part)), &Progress { after: 0 });
 }
 
-/// Starts the jobs that adopt collections and sessions from before the feature level of assignments.
+/// Starts the jobs that create channels for the collections, and worker rows for the sessions, that existed
+/// before the cluster reached the feature level that introduced assignments.
 pub(crate) fn adopt(txn: &mut Txn<'_>) {
     for kind in [JobKind::AdoptCollections, JobKind::AdoptSessions] {
         begin(txn, kind, CollectionId(0), 0);
@@ -92,7 +93,6 @@ pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
     JOBS.decode(key, value).is_some()
 }
 
-/// All unfinished jobs.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Job> + use<'_, R> {
     rows.scan(JOBS.start(), None).map(|(key, _)| {
         let ((kind, (collection, part)), _) =

@@ -26,23 +26,23 @@ pub struct ShardLeadership {
     pub worker: WorkerId,
     /// The epoch of the reporting session.
     pub epoch: Epoch,
-    /// Whether the node must release the shard, because it has another leader or is no longer loaded.
+    /// Whether the node must release the shard, because the shard has a new leader or is no longer loaded.
     pub is_leaving: bool,
 }
 
 /// Whether an assignment's key is for leading a shard.
 pub(crate) fn is_leadership_key(key: &[u8]) -> bool {
-    work_of(key).is_some_and(|(_, work)| work.kind() == WorkKind::QueryChannel)
+    parse_assignment_key(key).is_some_and(|(_, work)| work.kind() == WorkKind::QueryChannel)
 }
 
-fn work_of(key: &[u8]) -> Option<(WorkerId, Work)> {
+fn parse_assignment_key(key: &[u8]) -> Option<(WorkerId, Work)> {
     let (assigned, _) = <(WorkerId, Work)>::read(key.get(1..)?)?;
     Some(assigned)
 }
 
 /// Decodes a leadership from an assignment row. `None` until the node has reported that it leads.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
-    let (worker, work) = work_of(key)?;
+    let (worker, work) = parse_assignment_key(key)?;
     let Work::QueryChannel {
         collection,
         replica,
@@ -66,10 +66,10 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
 pub(crate) fn rows(rows: &Keyspace) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
     let work_items = rows.cursor(WORK_ITEMS.prefix(WorkKind::QueryChannel));
     let rows = rows.clone();
-    work_items.flat_map(move |(key, row)| of_work(&rows, &key, &row))
+    work_items.flat_map(move |(key, row)| assignment_rows(&rows, &key, &row))
 }
 
-fn of_work(rows: &Keyspace, key: &[u8], row: &Row) -> Vec<(Bytes, Arc<Row>)> {
+fn assignment_rows(rows: &Keyspace, key: &[u8], row: &Row) -> Vec<(Bytes, Arc<Row>)> {
     let (Some((work, _)), Some(work_state)) = (Work::read(&key[1..]), WORK_ITEMS.decode(key, &row.value))
     else {
         return Vec::new();

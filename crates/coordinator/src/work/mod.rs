@@ -3,14 +3,15 @@
 //! An exclusive [`Work`] item goes to the next worker only after its holder has released it or is gone. Any
 //! other item is taken from its holder only after the next worker has loaded it, so it is served without a
 //! gap. A worker's report counts only under its live epoch. Unassigned items, each worker's assignments and
-//! those left by departed workers all have indexes, so the planner scans nothing else and a new leader
-//! rebuilds nothing.
+//! those of departed workers all have indexes, so the planner scans nothing else and a new leader rebuilds
+//! nothing.
 //!
-//! The domains create and change work items ([`ensure`], [`change`], [`retire`]). The planner on the leader
-//! chooses their workers, and this module only validates its moves. Workers report the outcome.
+//! Other modules create and change work items ([`ensure`], [`bump_generation`], [`retire`]). The planner on
+//! the leader chooses their workers ([`assign`]), and this module only validates its moves. Workers report
+//! the outcome ([`report`]).
 //!
-//! `state` defines the state transitions, `update` maintains the derived rows, `worker` tracks each worker's
-//! load, and `job` stores background jobs.
+//! `state` defines the state transitions, `update` maintains the assignments and the queue of unassigned
+//! items, `worker` tracks each worker's load, and `job` stores background jobs.
 
 pub(crate) mod audit;
 pub(crate) mod command;
@@ -27,4 +28,4 @@ pub(crate) mod worker;
 
 pub(crate) use row::{next_after, of_collection, of_kind, of_scope, unassigned, work_state};
 pub(crate) use served::{has_reported_held, held_segments, replica_at, segments, segments_page};
-pub(crate) use update::{change, ensure, retire};
+pub(crate) use update::{bump_generation, ensure, retire};

@@ -27,8 +27,8 @@ pub struct Assignment {
     pub release: bool,
     /// The generation that the worker should hold.
     pub generation: u32,
-    /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. An old epoch
-    /// means that the worker has restarted since.
+    /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. Each session
+    /// has a new epoch, so an old epoch means that the worker has restarted since.
     pub held_epoch: Epoch,
     /// The generation that the worker confirmed.
     pub held_generation: u32,
@@ -59,7 +59,6 @@ stored_row! {
     key (WorkerId, Work) = (_, work) => [work];
 }
 
-/// The assignment state of a work item; `None` if the item does not exist.
 pub(crate) fn work_state(rows: &impl Rows, work: Work) -> Option<WorkState> {
     WORK_ITEMS.get(rows, work)
 }
@@ -127,8 +126,8 @@ pub(crate) fn unassigned<R: Rows>(
     kind: WorkKind,
     after: Option<UnassignedWork>,
 ) -> impl Iterator<Item = UnassignedWork> + use<'_, R> {
-    let queue_key = |free: UnassignedWork| ((u32::MAX - free.priority, free.free_at.0), free.work);
-    let after = after.map(|free| UNASSIGNED.key((kind, queue_key(free))));
+    let queue_key = |item: UnassignedWork| ((u32::MAX - item.priority, item.free_at.0), item.work);
+    let after = after.map(|item| UNASSIGNED.key((kind, queue_key(item))));
     rows.scan(UNASSIGNED.prefix(kind), after.as_deref())
         .map(|(key, _)| {
             let ((_, ((inverted_priority, free_at), work)), _) =

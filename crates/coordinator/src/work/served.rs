@@ -13,7 +13,7 @@ use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::session;
 
-/// A cache of the live epoch of each worker.
+/// A cache of each worker's live epoch: the epoch of its current session, which changes at a restart.
 #[derive(Default)]
 pub(crate) struct LiveEpochs(BTreeMap<WorkerId, Option<Epoch>>);
 
@@ -46,7 +46,7 @@ pub(crate) fn has_reported_held(rows: &impl Rows, worker: WorkerId, work: Work) 
 
 /// The segments of a collection that live workers serve, sorted by replica and segment. This equals
 /// [`LiveEpochs::server`] for every segment, but scans the workers' assignments, which is much faster than a
-/// lookup for each.
+/// lookup for each segment.
 pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, SegmentId)> {
     let mut held = Vec::new();
     for worker in worker::all(rows) {
@@ -93,8 +93,8 @@ pub(crate) fn segments<R: Rows>(
     };
     let after = WORK_ITEMS.key(after);
     WORK_ITEMS
-        .scan(rows, of_replica(collection, replica), Some(&after))
-        .map(|(key, work_state)| (SegmentId(read(&key).parts().2), work_state))
+        .scan(rows, replica_prefix(collection, replica), Some(&after))
+        .map(|(key, work_state)| (SegmentId(decode_key(&key).parts().2), work_state))
 }
 
 /// A page of [`segments`].
@@ -105,17 +105,17 @@ pub(crate) fn segments_page<T>(
     page: &PageRequest,
     mut convert: impl FnMut(Work, WorkState) -> T,
 ) -> Result<Page<T>, Rejection> {
-    let prefix = of_replica(collection, replica);
+    let prefix = replica_prefix(collection, replica);
     let after = page.after(&prefix)?;
     let found = WORK_ITEMS.scan(rows, prefix, after.as_deref());
-    page.collect(found.map(|(key, work_state)| (key.to_vec(), convert(read(&key), work_state))))
+    page.collect(found.map(|(key, work_state)| (key.to_vec(), convert(decode_key(&key), work_state))))
 }
 
-fn of_replica(collection: CollectionId, replica: QueryReplicaId) -> Vec<u8> {
+fn replica_prefix(collection: CollectionId, replica: QueryReplicaId) -> Vec<u8> {
     WORK_ITEMS.prefix((WorkKind::QuerySegment, (collection, replica.0)))
 }
 
-fn read(key: &[u8]) -> Work {
+fn decode_key(key: &[u8]) -> Work {
     let (work, _) = Work::read(&key[1..]).expect("a stored row decodes");
     work
 }

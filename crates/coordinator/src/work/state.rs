@@ -69,7 +69,7 @@ impl WorkState {
     }
 
     /// The workers that have an assignment for the item, and whether each must release it. A worker that
-    /// waits for an exclusive item has none.
+    /// waits for an exclusive item has no assignment yet.
     pub(crate) fn assigned(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
         let holder = self
             .holder
@@ -183,69 +183,69 @@ mod tests {
             parts.push(format!("free at {}", work_state.free_at.0));
         }
         if work_state.can_be_deleted() {
-            parts.push("over".into());
+            parts.push("deletable".into());
         }
         parts.join(" ")
     }
 
-    fn give(from: Option<WorkerId>, to: WorkerId) -> impl Fn(&mut WorkState) {
-        move |work_state| work_state.assign(from, to, LogTime(7)).expect("as planned")
+    fn assign(from: Option<WorkerId>, to: WorkerId) -> impl Fn(&mut WorkState) {
+        move |work_state| work_state.assign(from, to, LogTime(7)).expect("the move is valid")
     }
 
     #[test]
     fn exclusive_item_is_never_assigned_to_two_workers() {
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
             ("new", vec![], "free at 0"),
-            ("given", vec![|h| give(None, A)(h)], "1"),
+            ("assigned to A", vec![|s| assign(None, A)(s)], "1"),
             (
-                "on the move",
-                vec![|h| give(None, A)(h), |h| give(Some(A), B)(h)],
+                "moving from A to B",
+                vec![|s| assign(None, A)(s), |s| assign(Some(A), B)(s)],
                 "1x",
             ),
             (
-                "let go",
-                vec![|h| give(None, A)(h), |h| give(Some(A), B)(h), |h| {
-                    h.left(A, LogTime(9))
+                "A has released the moving item",
+                vec![|s| assign(None, A)(s), |s| assign(Some(A), B)(s), |s| {
+                    s.left(A, LogTime(9))
                 }],
                 "2",
             ),
             (
-                "the next one is gone first",
-                vec![|h| give(None, A)(h), |h| give(Some(A), B)(h), |h| {
-                    h.left(B, LogTime(9))
+                "B is gone before A releases the item",
+                vec![|s| assign(None, A)(s), |s| assign(Some(A), B)(s), |s| {
+                    s.left(B, LogTime(9))
                 }],
                 "1",
             ),
             (
-                "both are gone",
+                "both workers are gone",
                 vec![
-                    |h| give(None, A)(h),
-                    |h| give(Some(A), B)(h),
-                    |h| h.left(B, LogTime(8)),
-                    |h| h.left(A, LogTime(9)),
+                    |s| assign(None, A)(s),
+                    |s| assign(Some(A), B)(s),
+                    |s| s.left(B, LogTime(8)),
+                    |s| s.left(A, LogTime(9)),
                 ],
                 "free at 9",
             ),
-            ("retired", vec![|h| give(None, A)(h), |h| h.retire(true)], "1x"),
+            ("retired", vec![|s| assign(None, A)(s), |s| s.retire(true)], "1x"),
             (
-                "retired and let go",
-                vec![|h| give(None, A)(h), |h| h.retire(true), |h| {
-                    h.left(A, LogTime(9))
+                "retired and released",
+                vec![|s| assign(None, A)(s), |s| s.retire(true), |s| {
+                    s.left(A, LogTime(9))
                 }],
-                "over",
+                "deletable",
             ),
             (
-                "wanted again before it was let go",
-                vec![|h| give(None, A)(h), |h| h.retire(true), |h| h.revive(LogTime(9))],
+                "revived before A released the item",
+                vec![|s| assign(None, A)(s), |s| s.retire(true), |s| s.revive(LogTime(9))],
                 "1",
             ),
             (
                 "failed twice",
                 vec![
-                    |h| give(None, A)(h),
-                    |h| h.failed(A, "no room", LogTime(1)),
-                    |h| give(None, B)(h),
-                    |h| h.failed(B, "no room", LogTime(1)),
+                    |s| assign(None, A)(s),
+                    |s| s.failed(A, "no room", LogTime(1)),
+                    |s| assign(None, B)(s),
+                    |s| s.failed(B, "no room", LogTime(1)),
                 ],
                 "free at 501",
             ),
@@ -259,32 +259,32 @@ mod tests {
 
     #[test]
     fn shared_item_stays_until_the_next_worker_holds_it() {
-        let moving: [Step; 2] = [|h| give(None, A)(h), |h| give(Some(A), B)(h)];
+        let moving: [Step; 2] = [|s| assign(None, A)(s), |s| assign(Some(A), B)(s)];
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
-            ("the next one loads", vec![], "1 2"),
-            ("it has it", vec![|h| h.held(false, B)], "1x 2"),
+            ("B is still loading", vec![], "1 2"),
+            ("B holds the item", vec![|s| s.held(false, B)], "1x 2"),
             (
-                "the one before let go",
-                vec![|h| h.held(false, B), |h| h.left(A, LogTime(9))],
+                "B holds the item, and A has released it",
+                vec![|s| s.held(false, B), |s| s.left(A, LogTime(9))],
                 "2",
             ),
-            ("the next one is gone", vec![|h| h.left(B, LogTime(9))], "1"),
-            ("the one before is gone", vec![|h| h.left(A, LogTime(9))], "2"),
+            ("the target B is gone", vec![|s| s.left(B, LogTime(9))], "1"),
+            ("the holder A is gone", vec![|s| s.left(A, LogTime(9))], "2"),
             (
-                "the next one is gone after it had it: the one before keeps it",
-                vec![|h| h.held(false, B), |h| h.left(B, LogTime(9))],
+                "B is gone after loading the item, so A keeps the item",
+                vec![|s| s.held(false, B), |s| s.left(B, LogTime(9))],
                 "1",
             ),
             (
-                "the one before says again that it has it",
-                vec![|h| h.held(false, A)],
+                "A reports again that it holds the item",
+                vec![|s| s.held(false, A)],
                 "1 2",
             ),
-            ("retired", vec![|h| h.retire(false)], "1x 2x"),
+            ("retired", vec![|s| s.retire(false)], "1x 2x"),
             (
-                "retired, one let go, wanted again",
-                vec![|h| h.retire(false), |h| h.left(A, LogTime(8)), |h| {
-                    h.revive(LogTime(9))
+                "retired, released by A, then revived",
+                vec![|s| s.retire(false), |s| s.left(A, LogTime(8)), |s| {
+                    s.revive(LogTime(9))
                 }],
                 "2",
             ),
@@ -301,32 +301,32 @@ mod tests {
         let mut work_state = WorkState::default();
         assert!(
             work_state.assign(Some(A), B, LogTime(0)).is_err(),
-            "it is unassigned"
+            "the item is unassigned"
         );
-        give(None, A)(&mut work_state);
+        assign(None, A)(&mut work_state);
         assert!(
             work_state.assign(None, B, LogTime(0)).is_err(),
-            "it is already assigned"
+            "the item is already assigned"
         );
-        assert!(work_state.assign(Some(A), A, LogTime(0)).is_err(), "to itself");
-        give(Some(A), B)(&mut work_state);
-        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "on the move");
+        assert!(work_state.assign(Some(A), A, LogTime(0)).is_err(), "A already holds the item");
+        assign(Some(A), B)(&mut work_state);
+        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "the item is already moving");
         work_state.retire(false);
-        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "not wanted");
+        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "the item is retired");
     }
 
     #[test]
     fn manual_move_is_pinned_until_its_worker_leaves() {
         let cases: [(&str, Step, u64); 4] = [
-            ("the one before lets go", |h| h.left(A, LogTime(1)), 7),
-            ("the next one has it", |h| h.held(false, B), 7),
-            ("the next one is gone", |h| h.left(B, LogTime(1)), 0),
-            ("the next one fails", |h| h.failed(B, "", LogTime(1)), 0),
+            ("A releases the item", |s| s.left(A, LogTime(1)), 7),
+            ("B holds the item", |s| s.held(false, B), 7),
+            ("the target B is gone", |s| s.left(B, LogTime(1)), 0),
+            ("the target B fails", |s| s.failed(B, "", LogTime(1)), 0),
         ];
         for (name, step, want) in cases {
             let mut work_state = WorkState::default();
-            give(None, A)(&mut work_state);
-            give(Some(A), B)(&mut work_state);
+            assign(None, A)(&mut work_state);
+            assign(Some(A), B)(&mut work_state);
             step(&mut work_state);
             assert_eq!(work_state.stays_until, LogTime(want), "{name}");
         }
@@ -339,7 +339,7 @@ mod tests {
             work_state.failed(A, "", LogTime(0));
         }
         assert_eq!((work_state.failures, work_state.free_at), (100, LogTime(0)));
-        give(None, A)(&mut work_state);
+        assign(None, A)(&mut work_state);
         work_state.failed(A, "", LogTime(u64::MAX));
         assert_eq!(work_state.free_at, LogTime(u64::MAX));
     }

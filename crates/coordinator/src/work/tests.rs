@@ -17,7 +17,7 @@ const A: WorkerId = WorkerId(2);
 const B: WorkerId = WorkerId(3);
 const BOOKS: CollectionId = CollectionId(4);
 
-fn open(kind: WorkerKind, name: &str) -> Command {
+fn open_session(kind: WorkerKind, name: &str) -> Command {
     let mut worker = worker(name);
     worker.kind = kind;
     Command::OpenSession(OpenSession {
@@ -27,11 +27,11 @@ fn open(kind: WorkerKind, name: &str) -> Command {
 }
 
 fn data_node(name: &str) -> Command {
-    open(WorkerKind::DataNode, name)
+    open_session(WorkerKind::DataNode, name)
 }
 
 /// Two data nodes, with sessions 2 and 3 in epochs 1 and 2, and a collection with two shards.
-fn begin() -> Log {
+fn two_nodes_and_a_collection() -> Log {
     let mut log = Log::at_level(feature::WORK);
     let books = create_with("books", |create| create.shards = 2);
     for command in [data_node("a"), data_node("b"), books] {
@@ -85,7 +85,7 @@ fn format_outcome(outcome: &Outcome) -> String {
     }
 }
 
-/// Formats the holder and the next worker of the first shard's channel.
+/// Formats the first shard's channel as "HOLDER then NEXT", with worker ids, or `-` for no worker.
 fn channel_state(log: &Log) -> String {
     let image = log.image();
     let Some(work_state) = image.work_state(channel(0)) else {
@@ -142,7 +142,7 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "2 then 3",
         ),
         (
-            "the next one is too early",
+            "the next worker reports before the release",
             send_report(3, 2, 0, held(0)),
             "Reported { stale: [0] }",
             "2 then 3",
@@ -172,19 +172,19 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "3 then -",
         ),
         (
-            "it gets nothing more",
+            "the dead worker gets no new assignment",
             assign_channel(1, None, B),
             "Assigned { done: 0, rejected: 1 }",
             "3 then -",
         ),
         (
-            "taken back",
+            "reclaimed from the dead worker",
             reclaim(B),
             "Reclaimed { done: 1, more: false }",
             "- then -",
         ),
         (
-            "taken back twice",
+            "reclaimed twice",
             reclaim(B),
             "Reclaimed { done: 0, more: false }",
             "- then -",
@@ -208,7 +208,7 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "gone",
         ),
     ];
-    let mut log = begin();
+    let mut log = two_nodes_and_a_collection();
     for (name, command, reply, expected_state) in steps {
         assert_eq!(format_outcome(&log.apply(&command)), reply, "{name}");
         assert_eq!(channel_state(&log), expected_state, "{name}");
@@ -220,7 +220,7 @@ fn channels_are_assigned_moved_and_reclaimed() {
 
 #[test]
 fn next_worker_may_leave_before_the_channel_is_released() {
-    let mut log = begin();
+    let mut log = two_nodes_and_a_collection();
     for command in [
         assign_channel(0, None, A),
         assign_channel(0, Some(A), B),
@@ -231,7 +231,7 @@ fn next_worker_may_leave_before_the_channel_is_released() {
     assert_eq!(channel_state(&log), "2 then 3");
     assert!(
         log.image().worker(B).is_none(),
-        "it had no assignments, so its row is deleted"
+        "B had no assignments, so its row is deleted"
     );
     let released = log.apply(&send_report(2, 1, 0, WorkStatus::Released));
     assert_eq!(format_outcome(&released), "Reported { stale: [] }");
@@ -242,7 +242,7 @@ fn next_worker_may_leave_before_the_channel_is_released() {
 
 #[test]
 fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
-    let mut log = begin();
+    let mut log = two_nodes_and_a_collection();
     for command in [
         assign_channel(0, None, A),
         send_report(2, 1, 0, held(0)),
@@ -251,12 +251,12 @@ fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
         log.apply(&command).expect("accepted");
     }
     let image = log.image();
-    let restarted = image.worker(A).expect("is there");
+    let restarted = image.worker(A).expect("the worker exists");
     let session = image
-        .session(restarted.session.expect("a live one"))
-        .expect("is there");
+        .session(restarted.session.expect("the worker has a session"))
+        .expect("the session exists");
     assert_eq!((session.work_as, session.epoch), (Some(A), Epoch(3)));
-    let assignment = image.assignments(A).next().expect("still its own");
+    let assignment = image.assignments(A).next().expect("A keeps its assignment");
     assert!(assignment.is_held(Epoch(1)) && !assignment.is_held(session.epoch));
     let late = log.apply(&send_report(2, 1, 0, held(0)));
     assert!(late.is_err(), "the old session is fenced");
@@ -265,16 +265,16 @@ fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
 #[test]
 fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
     let drain = |worker, draining| Command::Work(WorkCommand::Drain { worker, draining });
-    let mut log = begin();
-    let query_node = log.apply(&open(WorkerKind::QueryNode, "q")).expect("opened");
+    let mut log = two_nodes_and_a_collection();
+    let query_node = log.apply(&open_session(WorkerKind::QueryNode, "q")).expect("opened");
     let Reply::SessionOpened { session, .. } = query_node else {
         panic!("opens a session");
     };
     let rejected = "Assigned { done: 0, rejected: 1 }";
-    let given = "Assigned { done: 1, rejected: 0 }";
+    let accepted = "Assigned { done: 1, rejected: 0 }";
     let cases = [
         (
-            "of another kind",
+            "a worker of another kind",
             assign_channel(0, None, WorkerId(session.0)),
             rejected,
         ),
@@ -284,9 +284,9 @@ fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
             rejected,
         ),
         ("drain", drain(A, true), "Drained"),
-        ("while it is draining", assign_channel(0, None, A), rejected),
+        ("assign to a draining worker", assign_channel(0, None, A), rejected),
         ("resume", drain(A, false), "Drained"),
-        ("afterwards", assign_channel(0, None, A), given),
+        ("assign after resuming", assign_channel(0, None, A), accepted),
         (
             "drain an unknown worker",
             drain(WorkerId(99), true),
@@ -299,9 +299,9 @@ fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
 }
 
 #[test]
-fn objects_from_before_the_feature_level_are_adopted_in_steps() {
+fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
     let mut log = Log::new();
-    for command in [data_node("a"), open(WorkerKind::Proxy, "p")] {
+    for command in [data_node("a"), open_session(WorkerKind::Proxy, "p")] {
         log.apply(&command).expect("accepted");
     }
     for number in 0..300 {
@@ -332,7 +332,7 @@ fn objects_from_before_the_feature_level_are_adopted_in_steps() {
 
 #[test]
 fn many_assignments_are_reclaimed_in_batches() {
-    let mut log = begin();
+    let mut log = two_nodes_and_a_collection();
     let shards = 16;
     for number in 0..40 {
         let create = create_with(&format!("c{number}"), |create| create.shards = shards);
@@ -346,8 +346,8 @@ fn many_assignments_are_reclaimed_in_batches() {
     });
     let moves = moves.collect();
     log.apply(&Command::Work(WorkCommand::Assign { moves }))
-        .expect("given");
-    log.apply(&expire(2)).expect("gone");
+        .expect("assigned");
+    log.apply(&expire(2)).expect("expired");
     let replies = [(); 3].map(|()| format_outcome(&log.apply(&reclaim(A))));
     assert_eq!(
         replies,

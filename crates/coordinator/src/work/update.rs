@@ -29,7 +29,7 @@ pub(crate) fn ensure(txn: &mut Txn<'_>, work: Work, weight: u64, priority: u32) 
 
 /// Raises the generation of a work item, so that its worker reloads it in place. Does nothing if the item is
 /// missing or retired.
-pub(crate) fn change(txn: &mut Txn<'_>, work: Work, weight: u64) {
+pub(crate) fn bump_generation(txn: &mut Txn<'_>, work: Work, weight: u64) {
     if let Some(before) = WORK_ITEMS.get(txn, work).filter(|work_state| !work_state.retired) {
         let mut after = before.clone();
         after.generation = after.generation.wrapping_add(1);
@@ -61,8 +61,8 @@ pub(crate) fn finish(txn: &mut Txn<'_>, work: Work) {
 
 /// Writes a work item, and updates the derived rows.
 pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut after: WorkState) {
-    // A worker that waits for an exclusive item has no assignment yet. If it leaves, nothing is reclaimed and
-    // its row is deleted, so its promotion to holder must be undone here.
+    // A worker that waits for an exclusive item has no assignment yet. If its session ends, nothing is
+    // reclaimed and its row is deleted, so its promotion to holder must be undone here.
     while let Some(gone) = after.holder.filter(|holder| worker::get(txn, *holder).is_none()) {
         after.left(gone, txn.log_time);
     }
@@ -76,8 +76,8 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut
         }
     }
     for &(worker, release) in &new_workers {
-        let known = ASSIGNMENTS.get(txn, (worker, work));
-        match (&known, before) {
+        let existing = ASSIGNMENTS.get(txn, (worker, work));
+        match (&existing, before) {
             (Some(_), Some(before)) if before.weight == after.weight => {}
             (Some(_), before) => {
                 worker::subtract_load(txn, worker, kind, before.map_or(0, |before| before.weight));
@@ -85,9 +85,9 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut
             }
             (None, _) => worker::add_load(txn, worker, kind, after.weight),
         }
-        let (held_epoch, held_generation) = known
+        let (held_epoch, held_generation) = existing
             .as_ref()
-            .map_or((Epoch(0), 0), |known| (known.held_epoch, known.held_generation));
+            .map_or((Epoch(0), 0), |existing| (existing.held_epoch, existing.held_generation));
         let assignment = Assignment {
             work,
             release,
@@ -95,16 +95,16 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut
             held_epoch,
             held_generation,
         };
-        ASSIGNMENTS.replace(txn, (worker, work), known.as_ref(), &assignment);
+        ASSIGNMENTS.replace(txn, (worker, work), existing.as_ref(), &assignment);
     }
-    let was_free = before
+    let old_queue_key = before
         .filter(|before| before.is_free())
         .map(|before| queue_key(work, before));
-    let is_free = after.is_free().then(|| queue_key(work, &after));
-    if let Some(key) = was_free.filter(|key| Some(*key) != is_free) {
+    let new_queue_key = after.is_free().then(|| queue_key(work, &after));
+    if let Some(key) = old_queue_key.filter(|key| Some(*key) != new_queue_key) {
         UNASSIGNED.delete(txn, key);
     }
-    if let Some(key) = is_free {
+    if let Some(key) = new_queue_key {
         UNASSIGNED.put(txn, key, &());
     }
     if after.can_be_deleted() {

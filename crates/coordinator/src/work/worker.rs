@@ -26,7 +26,7 @@ pub struct WorkerState {
     pub kind: WorkerKind,
     /// Whether its assignments are being moved away. It gets no new ones.
     pub draining: bool,
-    /// Its load, for each kind of which it has assignments.
+    /// The worker's load for each kind of work that is assigned to it.
     pub loads: Vec<WorkLoad>,
 }
 
@@ -65,7 +65,7 @@ impl WorkerState {
         self.session.is_none() && self.loads.is_empty()
     }
 
-    fn change(&mut self, kind: WorkKind, change: impl Fn(u64, u64) -> (u64, u64)) {
+    fn update_load(&mut self, kind: WorkKind, change: impl Fn(u64, u64) -> (u64, u64)) {
         let at = match self.loads.binary_search_by_key(&kind, |load| load.kind) {
             Ok(at) => at,
             Err(at) => {
@@ -111,7 +111,7 @@ pub(crate) fn join(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
     put(txn, &worker);
 }
 
-/// Records that a worker's session has ended without a successor.
+/// Records that a worker's session has ended, and that no new session replaces it.
 pub(crate) fn leave(txn: &mut Txn<'_>, id: WorkerId) {
     if let Some(mut worker) = get(txn, id) {
         worker.session = None;
@@ -129,17 +129,15 @@ pub(crate) fn drain(txn: &mut Txn<'_>, id: WorkerId, draining: bool) -> bool {
     true
 }
 
-/// Adds an assignment to a worker's load.
 pub(crate) fn add_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
     let mut worker = get(txn, id).expect("work is given to a worker in the table");
-    worker.change(kind, |count, sum| (count + 1, sum.saturating_add(weight)));
+    worker.update_load(kind, |count, sum| (count + 1, sum.saturating_add(weight)));
     put(txn, &worker);
 }
 
-/// Removes an assignment from a worker's load.
 pub(crate) fn subtract_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
     let mut worker = get(txn, id).expect("a worker stays in the table while it has work");
-    worker.change(kind, |count, sum| (count - 1, sum.saturating_sub(weight)));
+    worker.update_load(kind, |count, sum| (count - 1, sum.saturating_sub(weight)));
     put(txn, &worker);
 }
 
@@ -147,12 +145,10 @@ pub(crate) fn get(rows: &impl Rows, id: WorkerId) -> Option<WorkerState> {
     WORKERS.get(rows, id)
 }
 
-/// A worker's live session.
 pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
     session::get(rows, get(rows, id)?.session?)
 }
 
-/// Decodes a row of the workers table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<WorkerState> {
     WORKERS.decode(key, value)
 }
@@ -164,7 +160,6 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = WorkerState> + use<
         .map(|(_, worker)| worker)
 }
 
-/// A worker's assignment of one work item, if it has one.
 pub(crate) fn assignment(rows: &impl Rows, id: WorkerId, work: Work) -> Option<Assignment> {
     ASSIGNMENTS.get(rows, (id, work))
 }
@@ -177,7 +172,6 @@ pub(crate) fn assignments<R: Rows>(rows: &R, id: WorkerId) -> impl Iterator<Item
         .map(|(_, assignment)| assignment)
 }
 
-/// A worker's assignments after `after`.
 pub(crate) fn assignments_after<R: Rows>(
     rows: &R,
     id: WorkerId,

@@ -1,4 +1,4 @@
-//! The common name of a verified client certificate as a user.
+//! Authenticates a caller as the user named by the common name of its verified client certificate.
 //!
 //! The services identify a caller by the token in the request's metadata, and pass that token on to each
 //! other. So a request that has a certificate and no token gets a token here. The token contains a key that
@@ -22,7 +22,8 @@ impl CertificateTokens {
         }
     }
 
-    /// Gives the request a token for its certificate. As in etcd, a token of its own takes precedence.
+    /// Gives the request a token for its certificate. As in etcd, a token sent by the client takes
+    /// precedence.
     pub(super) fn attach<B>(&self, request: &mut Request<B>) {
         if HEADERS
             .iter()

@@ -21,24 +21,25 @@ use crate::rejection::Denied;
 pub struct TokenChecker {
     replica: Replica,
     pub(crate) guard: Guard,
-    is_certificate_user: bool,
+    client_cert_auth_enabled: bool,
 }
 
 impl TokenChecker {
-    /// Pass it to [`crate::routes`] as well, so that using a token on either API extends its lifetime.
+    /// Creates a checker. Give the same checker to [`crate::routes`], so that using a token on either API
+    /// extends its lifetime.
     #[must_use]
     pub fn new(replica: Replica, clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
             replica,
             guard: Guard::with_clock(clock, token_ttl),
-            is_certificate_user: false,
+            client_cert_auth_enabled: false,
         }
     }
 
-    /// Sets whether [`Self::with_certificate_users`] has any effect. It has none by default.
+    /// Enables authentication by client certificate in [`Self::with_certificate_users`]. Off by default.
     #[must_use]
     pub fn client_cert_user(mut self, enabled: bool) -> Self {
-        self.is_certificate_user = enabled;
+        self.client_cert_auth_enabled = enabled;
         self
     }
 
@@ -46,7 +47,7 @@ impl TokenChecker {
     /// token, if that is enabled.
     #[must_use]
     pub fn with_certificate_users(&self, routes: Routes) -> Routes {
-        if !self.is_certificate_user {
+        if !self.client_cert_auth_enabled {
             return routes;
         }
         let certificates = Arc::clone(&self.guard.certificates);
@@ -68,8 +69,8 @@ impl TokenChecker {
         }
     }
 
-    /// Checks that the caller is logged in as any user. Most calls pass no read barrier of their own.
-    /// Also fails if no leader confirms the state before `deadline`.
+    /// Checks that the caller is logged in as any user. Usually checks against recently confirmed state,
+    /// without a new ReadIndex round. Also fails if no leader confirms the state before `deadline`.
     pub fn require_login(
         &self,
         metadata: &MetadataMap,
@@ -78,7 +79,7 @@ impl TokenChecker {
         let credentials = Credentials::of(metadata);
         Box::pin(async move {
             self.guard
-                .require_recent(
+                .require_in_recent_state(
                     &self.replica,
                     &credentials,
                     &KvRequirement::Authenticated,

@@ -15,14 +15,15 @@ use tokio::time::Instant;
 
 use crate::replica_api::ReplicaApi;
 
-/// The largest correction. Log time never goes back, so one wrong clock must not make tokens last for ever.
+/// The largest correction for skew. The leader's time in the log never goes back, so without this limit one
+/// wrong clock could make tokens last for ever.
 const SKEW_MAX_MS: u64 = 3_600_000;
 /// How long a sample of the leader's clock is used.
 const SAMPLE_VALID_FOR: Duration = Duration::from_secs(10);
-/// A younger sample is not replaced, because each costs a log entry.
+/// The minimum interval between samples, because each sample costs a log entry.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
-/// The local wall clock, and the latest sample of the leader's.
+/// The local wall clock, and the latest sample of the leader's clock.
 pub(super) struct TokenClock {
     wall: Arc<dyn Clock>,
     sample: Mutex<Option<Sample>>,
@@ -62,8 +63,8 @@ impl TokenClock {
         if latest.is_some_and(|sample| sample.term == term && sample.taken.elapsed() < SAMPLE_EVERY) {
             return;
         }
-        // Log time advances only with an entry. This one changes nothing, and every release with users can
-        // apply it.
+        // The leader's time is recorded only in log entries, so propose a no-op. Every release that supports
+        // authentication can apply this command.
         let no_op = Command::Kv(KvCommand::ExpireLeases { grants: Vec::new() });
         if Box::pin(replica.propose(no_op, deadline)).await.is_ok()
             && let Ok(image) = replica.read_stale()
@@ -101,9 +102,9 @@ mod tests {
 
     const WALL_MS: u64 = 10 * SKEW_MAX_MS;
 
-    struct Stopped;
+    struct FixedClock;
 
-    impl Clock for Stopped {
+    impl Clock for FixedClock {
         fn unix_ms(&self) -> u64 {
             WALL_MS
         }
@@ -115,7 +116,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clock_skew_is_resolved_in_the_tokens_favour_up_to_a_limit() {
-        let clock = TokenClock::new(Arc::new(Stopped));
+        let clock = TokenClock::new(Arc::new(FixedClock));
         let cases = [
             (WALL_MS + 5, WALL_MS + 5, WALL_MS),
             (WALL_MS - 5, WALL_MS, WALL_MS - 5),

@@ -13,9 +13,9 @@ const BEARER: &str = "Bearer ";
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub(super) token: Option<Box<str>>,
-    /// See [`proxy::REQUEST_ID`].
+    /// The id with which a proxy deduplicates a write; see [`proxy::REQUEST_ID`].
     pub(super) request_id: Option<AsciiMetadataValue>,
-    /// See [`proxy::END_MARKER`].
+    /// A lease id whose renewal ends a proxy's keepalive stream; see [`proxy::END_MARKER`].
     pub(crate) end_marker: Option<i64>,
 }
 

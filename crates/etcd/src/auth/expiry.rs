@@ -16,7 +16,6 @@ use crate::limits::TOKENS_TRACKED_MAX;
 /// The minimum interval between scans for expired tokens.
 const EVICT_EVERY: Duration = Duration::from_secs(1);
 
-/// When tokens were last used at this replica.
 pub(super) struct TokenUsage {
     pub(super) ttl: Duration,
     uses: Mutex<Uses>,
@@ -108,7 +107,7 @@ mod tests {
             (1, 1_198, false),
         ];
         for (id, at_s, want) in uses {
-            assert_eq!(used(id, at_s), want, "{id} at {at_s}");
+            assert_eq!(used(id, at_s), want, "token {id} at {at_s} s");
         }
         let ahead = token(3, 9_000_000);
         assert!(
@@ -120,22 +119,22 @@ mod tests {
     #[test]
     fn a_token_that_does_not_fit_in_the_table_expires_five_minutes_after_issue() {
         let (usage, began) = (TokenUsage::new(TOKEN_TTL), Instant::now());
-        let full = u128::try_from(TOKENS_TRACKED_MAX).unwrap();
-        for id in 0..full {
+        let capacity = u128::try_from(TOKENS_TRACKED_MAX).unwrap();
+        for id in 0..capacity {
             assert!(usage.check_and_refresh(&token(id, 0), 0, began));
         }
         let later = |s| began + Duration::from_secs(s);
-        assert!(usage.check_and_refresh(&token(full, 0), 0, began));
+        assert!(usage.check_and_refresh(&token(capacity, 0), 0, began));
         assert!(
-            !usage.check_and_refresh(&token(full, 0), 300_000, later(299)),
-            "its use was not recorded"
+            !usage.check_and_refresh(&token(capacity, 0), 300_000, later(299)),
+            "the table was full, so this token's use was not recorded"
         );
         assert!(
             usage.check_and_refresh(&token(0, 0), 300_000, later(299)),
-            "its use was recorded"
+            "the use of token 0 was recorded"
         );
         // The other tokens have expired by now, which frees their entries.
-        assert!(usage.check_and_refresh(&token(full, 301_000), 301_000, later(301)));
-        assert!(usage.check_and_refresh(&token(full, 301_000), 700_000, later(600)));
+        assert!(usage.check_and_refresh(&token(capacity, 301_000), 301_000, later(301)));
+        assert!(usage.check_and_refresh(&token(capacity, 301_000), 700_000, later(600)));
     }
 }

@@ -1,7 +1,7 @@
 //! Finds a state that is current enough to authorise a request.
 //!
 //! The local state of a replica that is joining, restarting or lagging can predate `auth enable`, or a
-//! revocation. Only a read barrier shows that it does not.
+//! revocation. Only a read barrier (a ReadIndex round) proves that the state is current.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::replica_api::ReplicaApi;
 
-/// How long one barrier covers local reads and new watches. A client gains only what it could have had by
-/// calling this much earlier, because a read is authorised against the state that it is served from, and an
-/// open watch is not checked again.
+/// How long after a barrier the local state may authorise reads and new watches. This is safe: a client sees
+/// only what an earlier call could have shown it, because a read is authorised against the state that it is
+/// served from, and an open watch is not checked again.
 pub(super) const BARRIER_VALID_FOR: Duration = Duration::from_millis(250);
 /// How long barriers must have failed before an unconfirmed state is used. By then a restarted replica has
 /// heard from a reachable leader, and knows whether it is behind.
@@ -37,7 +37,7 @@ pub(super) struct Freshness(Mutex<Barriers>);
 #[derive(Default)]
 struct Barriers {
     /// When the latest successful barrier began.
-    passed: Option<Instant>,
+    last_success: Option<Instant>,
     /// When requests began to wait for the next successful barrier.
     waiting_since: Option<Instant>,
 }
@@ -52,14 +52,14 @@ impl Freshness {
         let began = Instant::now();
         let image = replica.read(deadline).await?;
         let mut barriers = self.barriers();
-        barriers.passed = barriers.passed.max(Some(began));
+        barriers.last_success = barriers.last_success.max(Some(began));
         barriers.waiting_since = None;
         Ok(image)
     }
 
     /// Whether the state has been current at some time since this replica started.
     pub(super) fn was_current(&self) -> bool {
-        self.barriers().passed.is_some()
+        self.barriers().last_success.is_some()
     }
 
     /// A state that was current within [`BARRIER_VALID_FOR`].
@@ -68,7 +68,7 @@ impl Freshness {
         replica: &R,
         deadline: Instant,
     ) -> Result<Image, Unavailable> {
-        if self.is_valid() {
+        if self.has_recent_barrier() {
             replica.read_stale()
         } else {
             self.current(replica, deadline).await
@@ -85,7 +85,7 @@ impl Freshness {
             image,
             is_confirmed: true,
         };
-        if !self.is_valid() && fallback(replica).is_some() {
+        if !self.has_recent_barrier() && fallback(replica).is_some() {
             let now = Instant::now();
             let fallback_at = *self.barriers().waiting_since.get_or_insert(now) + FALLBACK_AFTER;
             let give_up_at = fallback_at.max(now + RETRY_FOR).min(deadline);
@@ -106,9 +106,9 @@ impl Freshness {
         self.recent(replica, deadline).await.map(confirmed)
     }
 
-    fn is_valid(&self) -> bool {
-        let passed = self.barriers().passed;
-        passed.is_some_and(|began| began.elapsed() < BARRIER_VALID_FOR)
+    fn has_recent_barrier(&self) -> bool {
+        let last_success = self.barriers().last_success;
+        last_success.is_some_and(|began| began.elapsed() < BARRIER_VALID_FOR)
     }
 
     fn barriers(&self) -> MutexGuard<'_, Barriers> {
@@ -116,8 +116,8 @@ impl Freshness {
     }
 }
 
-/// The local state, unless it is known to be old or has the root user, which must be added before
-/// `auth enable`.
+/// The local state, for use without a leader. `None` if it is known to be old, or if it has the root user:
+/// authentication may then have been enabled since.
 fn fallback<R: ReplicaApi>(replica: &R) -> Option<Image> {
     if replica.is_behind() {
         return None;

@@ -1,9 +1,9 @@
-//! Authorises requests.
+//! Authorises etcd requests. An `Image` is a read-only view of the state.
 //!
-//! A write is checked here, which keeps most rejected ones out of the log, and again when it is applied.
+//! A write is checked here, which keeps most rejected writes out of the log, and again when it is applied.
 //! Everything else is checked against a state that [`super::freshness`] has confirmed, and a read against the
-//! state that it is served from. A rejection by an older state is checked again on a current one, so a login
-//! or a grant counts on all replicas at once.
+//! state that it is served from. A request that an older state denies is checked again on the current state,
+//! so a login or a grant counts on all replicas at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,12 +54,12 @@ impl Guard {
         self.clock.synchronize(replica, deadline).await;
     }
 
-    /// Issues a token for an authenticated user.
     pub(super) fn issue_token(&self, secret: &KvSecret, caller: &KvCaller) -> String {
         token::issue(secret, caller, self.clock.issue_ms())
     }
 
-    /// A new token for the caller, and its lifetime. `None` if the caller needs or has no token.
+    /// A new token for the caller, and its lifetime. `None` if authentication is off or the caller has no
+    /// signed token.
     pub(crate) async fn renew_token<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -126,8 +126,8 @@ impl Guard {
         Ok(caller)
     }
 
-    /// The final decision, on a current state. A token that seems expired is checked again by the leader's
-    /// clock.
+    /// Checks a request against `image`, which must be current. A token that seems expired is checked again
+    /// by the leader's clock.
     pub(super) async fn check<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -175,7 +175,7 @@ impl Guard {
         self.freshness.recent_or_local(replica, deadline).await
     }
 
-    /// Checks a request against the current state, behind a read barrier.
+    /// Checks a request against the current state, after a read barrier (a ReadIndex round).
     pub(crate) async fn require<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -192,7 +192,7 @@ impl Guard {
 
     /// Checks a request against a state that a recent read barrier confirmed. Unlike [`Self::recent`], it
     /// needs a leader.
-    pub(super) async fn require_recent<R: ReplicaApi>(
+    pub(super) async fn require_in_recent_state<R: ReplicaApi>(
         &self,
         replica: &R,
         credentials: &Credentials,

@@ -72,8 +72,7 @@ impl<R: ReplicaApi> Auth<R> {
         }
     }
 
-    /// Proposes a change to users or roles on behalf of the caller.
-    async fn change(
+    async fn propose_change(
         &self,
         credentials: &Credentials,
         change: KvAuthChange,
@@ -87,14 +86,14 @@ impl<R: ReplicaApi> Auth<R> {
         }
     }
 
-    /// Like [`Self::change`], with the credentials and the deadline taken from `metadata`.
+    /// Like [`Self::propose_change`], with the credentials and the deadline taken from `metadata`.
     async fn change_from_metadata(
         &self,
         metadata: &MetadataMap,
         change: KvAuthChange,
     ) -> Result<Option<ResponseHeader>, Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
-        self.change(&credentials, change, deadline).await
+        self.propose_change(&credentials, change, deadline).await
     }
 
     /// Reads the current state, and checks the caller's permission against it.
@@ -120,7 +119,8 @@ impl<R: ReplicaApi> Auth<R> {
         self.replica.header(image.kv_revision())
     }
 
-    /// The hash to store for a new password. Checks the caller first, so that only root can cause the work.
+    /// The hash to store for a new password. Checks the caller first, so that only root can start a slow
+    /// hash.
     async fn hash(
         &self,
         credentials: &Credentials,
@@ -150,7 +150,7 @@ impl<R: ReplicaApi> Auth<R> {
         let secret = random_secret();
         let command = Command::from(KvAuthChange::InitSecret { secret });
         replica_api::propose(&self.replica, command, deadline).await?;
-        // A concurrent login may have set its own first.
+        // A concurrent login may have set a different secret first.
         let image = self.current_image(deadline).await?;
         image.kv_auth().secret().cloned().ok_or_else(error::unexpected)
     }
@@ -234,7 +234,8 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         let password = if no_password {
             None
         } else {
-            // With both, etcd uses the password here, and the hash in a change of password.
+            // If both are given, etcd's `UserAdd` uses the plain password, whereas `UserChangePassword` uses
+            // the hash.
             let password = if request.password.is_empty() && !request.hashed_password.is_empty() {
                 NewPassword::Hashed(request.hashed_password)
             } else {
@@ -247,7 +248,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             no_password,
             password,
         };
-        let header = self.change(&credentials, change, deadline).await?;
+        let header = self.propose_change(&credentials, change, deadline).await?;
         Ok(Response::new(AuthUserAddResponse { header }))
     }
 
@@ -302,7 +303,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             None => None,
         };
         let change = KvAuthChange::ChangePassword { name, password };
-        let header = self.change(&credentials, change, deadline).await?;
+        let header = self.propose_change(&credentials, change, deadline).await?;
         Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 

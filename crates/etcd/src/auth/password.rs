@@ -25,7 +25,7 @@ use crate::limits::{PASSWORD_HASHES_MAX, PASSWORDS_VERIFIED_MAX, PASSWORDS_WAITI
 const BCRYPT_COST: u32 = if cfg!(test) { 4 } else { 10 };
 /// bcrypt reads 72 bytes, including the zero byte that ends the password.
 const BCRYPT_PASSWORD_BYTES_MAX: usize = 71;
-/// What OWASP recommends for PBKDF2 with HMAC-SHA-512.
+/// The number of rounds that OWASP recommends for PBKDF2 with HMAC-SHA-512.
 const PBKDF2_ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
 const PBKDF2_HASH_BYTES: usize = 64;
 
@@ -107,7 +107,6 @@ impl Verified {
     }
 }
 
-/// Hashes and verifies passwords.
 pub(super) struct Passwords {
     waiting: Semaphore,
     permits: Arc<Semaphore>,
@@ -184,7 +183,8 @@ impl Passwords {
             let _permit = permit;
             work()
         };
-        // A thread inherits the priority of the one that starts it, and client threads may have a low one.
+        // Spawn from `self.runtime`, because a thread inherits its parent's priority, and the threads that
+        // serve clients may have a low priority.
         let tasks = self.tasks.clone();
         let started = async move { tasks.spawn_blocking(hash).await };
         match self.tasks.spawn_on(started, &self.runtime).await {
@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    fn soon() -> Instant {
+    fn deadline() -> Instant {
         Instant::now() + Duration::from_secs(60)
     }
 
@@ -218,13 +218,13 @@ mod tests {
             ("é\0é", true, Pbkdf2HmacSha512),
             ("secret", false, Pbkdf2HmacSha512),
         ] {
-            let hash = || passwords.hash(password.to_owned(), has_bcrypt, soon());
+            let hash = || passwords.hash(password.to_owned(), has_bcrypt, deadline());
             let (stored, again) = (hash().await.unwrap(), hash().await.unwrap());
             assert_eq!(stored.kind, kind, "{password:?}");
-            assert_ne!(stored, again, "each has a salt of its own");
+            assert_ne!(stored, again, "each hash has a different salt");
             let longer = format!("{password}x");
             for (tried, want) in [(password, true), ("é", false), (longer.as_str(), false)] {
-                let is_correct = passwords.verify(tried.to_owned(), stored.clone(), soon()).await;
+                let is_correct = passwords.verify(tried.to_owned(), stored.clone(), deadline()).await;
                 assert_eq!(is_correct, Ok(want), "{tried:?} for {password:?}");
             }
         }
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_hashed_password_is_a_bcrypt_hash_of_bounded_cost() {
-        // What libc's crypt gives for the password "U*U".
+        // The hash that libc's crypt returns for the password "U*U".
         let hash = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
         let parse = |text: &str| parse_hashed(&base64::engine::general_purpose::STANDARD.encode(text));
         let parsed = parse(hash).unwrap();
@@ -254,12 +254,12 @@ mod tests {
     #[tokio::test]
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
-        let hash = || passwords.hash("secret".to_owned(), true, soon());
+        let hash = || passwords.hash("secret".to_owned(), true, deadline());
         let (stored, changed) = (hash().await.unwrap(), hash().await.unwrap());
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
                 passwords
-                    .verify(password.to_owned(), stored.clone(), soon())
+                    .verify(password.to_owned(), stored.clone(), deadline())
                     .await,
                 Ok(want)
             );
@@ -274,7 +274,7 @@ mod tests {
         for (password, hashed, want) in cases {
             assert_eq!(
                 passwords
-                    .verify(password.to_owned(), hashed.clone(), soon())
+                    .verify(password.to_owned(), hashed.clone(), deadline())
                     .await,
                 want,
                 "{password}"
@@ -300,9 +300,9 @@ mod tests {
             .await
             .expect("the queue is empty");
         drop(permits);
-        let rejected = passwords.hash("a".to_owned(), true, soon()).await;
+        let rejected = passwords.hash("a".to_owned(), true, deadline()).await;
         assert_eq!(rejected, Err(Busy), "the queue is full");
         drop(waiting);
-        assert!(passwords.hash("a".to_owned(), true, soon()).await.is_ok());
+        assert!(passwords.hash("a".to_owned(), true, deadline()).await.is_ok());
     }
 }

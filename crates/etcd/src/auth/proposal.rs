@@ -2,8 +2,8 @@
 //!
 //! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to
 //! any caller that repeats such an id. So the client id is a hash of the proxy's secret and the caller's user
-//! name, and the caller is authorised before each attempt. Even with the secret, a user reaches only its own
-//! results, and never those of a replica or of the coordinator API.
+//! name, and the caller is authorised before each attempt. Even with the secret, a user can fetch only its
+//! own results, and never those of a replica or of the coordinator API.
 
 use quorate_kv::{KvAuthRule, KvCommand, KvRejection};
 use quorate_machine::{Command, Image, Rejection, Reply, RequestId};
@@ -39,8 +39,8 @@ impl Guard {
             if credentials.token.is_none() {
                 return replica_api::propose(replica, command, deadline).await;
             }
-            // Many clients have certificates and no users. They take no image of the state, which would slow
-            // down writes.
+            // Many clients have certificates and no users. Skip the local check for them, because holding an
+            // `Image` (a view of the state) would slow down writes.
             if let Some(caller) = self.certificate_user(credentials) {
                 return replica_api::propose(replica, Command::AsUser(caller, Box::new(command)), deadline)
                     .await;
@@ -92,12 +92,13 @@ impl Guard {
         })
     }
 
-    /// The id under which a proxied write is deduplicated. `None` if its header is malformed.
+    /// The id under which a proxied write is deduplicated. `None` if its header is malformed. The floor is
+    /// the lowest sequence number whose result the proxy still needs.
     fn request_id(&self, credentials: &Credentials) -> Option<RequestId> {
         let mut parts = credentials.request_id.as_ref()?.to_str().ok()?.splitn(3, '/');
         let secret = u128::from_str_radix(parts.next()?, 16).ok()?;
-        // Not the verified user: all attempts must get the same id, even if authentication is turned on
-        // between them.
+        // Use the claimed user, unverified: all attempts must get the same id, even if authentication is
+        // turned on between them.
         let user = match self.certificate_user(credentials) {
             Some(caller) => Some(caller.user.into_bytes()),
             None => credentials.token.as_deref().and_then(token::claimed_user),
@@ -123,8 +124,8 @@ impl Guard {
     ) -> Result<Reply, Status> {
         let malformed = || Status::invalid_argument(format!("etcdserver: invalid {}", proxy::REQUEST_ID));
         let request = self.request_id(credentials).ok_or_else(malformed)?;
-        // A replay skips the check in the state machine, so an old state must not let a token pass
-        // unverified.
+        // The state machine returns a retry's cached result without a permission check. So verify the token
+        // here, and do not trust a local state in which authentication is off.
         if credentials.token.is_some() || replica.auth_is_on() {
             let image = if replica.auth_is_on() {
                 replica.read_stale()

@@ -1,4 +1,4 @@
-//! Requests to a replica whose local state is older than the cluster's.
+//! Tests of requests to a replica whose local state is older than the cluster's.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ const CALLS: [&str; 10] = [
     "LeaseKeepAlive",
 ];
 
-fn with_a_key() -> TestReplica {
+fn replica_with_a_key() -> TestReplica {
     let replica = TestReplica::new();
     replica.put(&[("a", "secret")]);
     replica
@@ -53,7 +53,7 @@ fn serializable(user: &str) -> Request<RangeRequest> {
     )
 }
 
-/// Makes a call without credentials, as the first one after the replica's start.
+/// Makes a call without credentials, as the first call after the replica's start.
 async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
     let guard = Guard::new();
     let kv = Kv::new(replica.clone(), guard.clone());
@@ -104,7 +104,7 @@ async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
     for name in CALLS {
-        let replica = with_a_key();
+        let replica = replica_with_a_key();
         replica.start_lagging(false);
         enable_auth(&replica);
         let status = call(&replica, name).await.expect_err(name);
@@ -118,7 +118,7 @@ async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
 #[tokio::test(start_paused = true)]
 async fn a_joining_replica_without_a_leader_serves_nothing() {
     for name in CALLS {
-        let replica = with_a_key();
+        let replica = replica_with_a_key();
         replica.start_lagging(true);
         enable_auth(&replica);
         replica.fail_without_leader();
@@ -129,7 +129,7 @@ async fn a_joining_replica_without_a_leader_serves_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
-    let kv = Kv::new(with_a_key(), Guard::new());
+    let kv = Kv::new(replica_with_a_key(), Guard::new());
     enable_auth(&kv.replica);
     kv.range(serializable("one")).await.unwrap();
     kv.replica.start_lagging(false);
@@ -143,7 +143,7 @@ async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
-    let kv = Kv::new(with_a_key(), Guard::new());
+    let kv = Kv::new(replica_with_a_key(), Guard::new());
     kv.replica.fail_without_leader();
     let began = Instant::now();
     let mut short_timeout = serializable("");
@@ -151,16 +151,16 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     kv.range(short_timeout)
         .await
         .expect_err("a leader may still turn up");
-    kv.range(serializable("")).await.expect("no users");
+    kv.range(serializable("")).await.expect("readable without a root user");
     assert!(began.elapsed() >= FALLBACK_AFTER);
     let began = Instant::now();
-    kv.range(serializable("")).await.expect("no users");
+    kv.range(serializable("")).await.expect("readable without a root user");
     assert!(began.elapsed() < FALLBACK_AFTER, "only the first request waits");
-    call(&kv.replica, "HashKV").await.expect("no users");
+    call(&kv.replica, "HashKV").await.expect("readable without a root user");
 
     kv.replica.recover();
     enable_auth(&kv.replica);
     kv.replica.fail_without_leader();
-    let status = kv.range(serializable("root")).await.expect_err("unconfirmed");
+    let status = kv.range(serializable("root")).await.expect_err("no leader confirms the state");
     assert_eq!(status.message(), "etcdserver: no leader");
 }

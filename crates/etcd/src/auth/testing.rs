@@ -1,4 +1,4 @@
-//! Users for the tests of every service.
+//! Test helpers that enable authentication and make requests as a given user.
 
 use bytes::Bytes;
 use quorate_kv::{KvAccess, KvAuthChange, KvCaller, KvPassword, KvPasswordKind, KvPermission, KvSecret};
@@ -17,9 +17,9 @@ fn secret() -> KvSecret {
 /// Enables authentication with root, and a user `one` that may read `a` to `m` and write `a` to `c`. No
 /// password matches either user.
 pub(crate) fn enable_auth(replica: &TestReplica) {
-    let named = str::to_owned;
+    let owned = str::to_owned;
     let user = |name| KvAuthChange::AddUser {
-        name: named(name),
+        name: owned(name),
         no_password: false,
         password: Some(KvPassword {
             kind: KvPasswordKind::Pbkdf2HmacSha512,
@@ -28,12 +28,12 @@ pub(crate) fn enable_auth(replica: &TestReplica) {
             hash: Bytes::new(),
         }),
     };
-    let member = |user, role| KvAuthChange::GrantRole {
-        user: named(user),
-        role: named(role),
+    let grant_role = |user, role| KvAuthChange::GrantRole {
+        user: owned(user),
+        role: owned(role),
     };
     let permission = |access, range_end: &'static str| KvAuthChange::GrantPermission {
-        role: named("r"),
+        role: owned("r"),
         permission: Some(KvPermission {
             access,
             key: Bytes::from_static(b"a"),
@@ -42,10 +42,10 @@ pub(crate) fn enable_auth(replica: &TestReplica) {
     };
     let changes = [
         user("root"),
-        member("root", "root"),
+        grant_role("root", "root"),
         user("one"),
-        KvAuthChange::AddRole { name: named("r") },
-        member("one", "r"),
+        KvAuthChange::AddRole { name: owned("r") },
+        grant_role("one", "r"),
         permission(KvAccess::Read, "m"),
         permission(KvAccess::Write, "c"),
         KvAuthChange::Enable { secret: secret() },

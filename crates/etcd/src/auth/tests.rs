@@ -1,4 +1,5 @@
-//! Tests of logins and permissions on an in-memory replica.
+//! Tests of logins and permissions on an in-memory replica. `enable_auth` creates root, and a user `one` with
+//! the role `r`, which may read the keys from `a` to `m` and write those from `a` to `c`.
 
 use bytes::Bytes;
 use quorate_api::authpb::permission::Type;
@@ -142,7 +143,7 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
     assert_eq!(
         error_of(kv.put(with_token(&token, put_request("a", "2"))).await),
         invalid,
-        "it was issued for the old password"
+        "the token was issued for the old password"
     );
     assert!(log_in(&auth, "root", "secret").await.is_err());
     let token = log_in(&auth, "root", "new").await.unwrap().into_inner().token;
@@ -161,32 +162,32 @@ async fn kv_requests_need_permission_for_their_keys() {
     let (auth, kv) = services();
     auth.replica.put(&[("a", "1"), ("d", "1"), ("z", "1")]);
     enable_auth(&auth.replica);
-    let rows = |response: RpcResult<RangeResponse>| {
+    let key_count = |response: RpcResult<RangeResponse>| {
         response
             .map(|response| response.into_inner().count)
             .map_err(|_| ())
     };
-    let to = |key: &str, end: &'static str| {
+    let range = |key: &str, end: &'static str| {
         let mut request = get_request(key);
         request.range_end = Bytes::from(end);
         request
     };
     let reads = [
-        ("one", to("a", ""), Ok(1)),
-        ("one", to("a", "m"), Ok(2)),
-        ("one", to("b", "d"), Ok(0)),
-        ("one", to("z", ""), Err(())),
-        ("one", to("a", "n"), Err(())),
-        ("one", to("a", "\0"), Err(())),
-        ("root", to("a", "\0"), Ok(3)),
-        ("none", to("a", ""), Err(())),
-        ("", to("a", ""), Err(())),
+        ("one", range("a", ""), Ok(1)),
+        ("one", range("a", "m"), Ok(2)),
+        ("one", range("b", "d"), Ok(0)),
+        ("one", range("z", ""), Err(())),
+        ("one", range("a", "n"), Err(())),
+        ("one", range("a", "\0"), Err(())),
+        ("root", range("a", "\0"), Ok(3)),
+        ("none", range("a", ""), Err(())),
+        ("", range("a", ""), Err(())),
     ];
     for (user, mut request, want) in reads {
         for serializable in [false, true] {
             request.serializable = serializable;
             let response = kv.range(request_as(user, request.clone())).await;
-            assert_eq!(rows(response), want, "{user}: {request:?}");
+            assert_eq!(key_count(response), want, "{user}: {request:?}");
         }
     }
     let nested = |key: &str| TxnRequest {
@@ -222,14 +223,14 @@ async fn kv_requests_need_permission_for_their_keys() {
 async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     let (auth, _) = services();
     enable_auth(&auth.replica);
-    let named = str::to_owned;
-    let get = |name| AuthUserGetRequest { name: named(name) };
+    let owned = str::to_owned;
+    let get = |name| AuthUserGetRequest { name: owned(name) };
     let roles =
         |response: RpcResult<AuthUserGetResponse>| response.map(|response| response.into_inner().roles);
-    let role = |role| AuthRoleGetRequest { role: named(role) };
+    let role = |role| AuthRoleGetRequest { role: owned(role) };
     assert_eq!(
         roles(auth.user_get(request_as("one", get("one"))).await).ok(),
-        Some(vec![named("r")])
+        Some(vec![owned("r")])
     );
     assert_eq!(
         error_of(auth.user_get(request_as("one", get("root"))).await),
@@ -275,7 +276,7 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     let status = status.expect("root is permitted").into_inner();
     assert_eq!((status.enabled, status.auth_revision), (true, 8));
     let request = AuthRoleGrantPermissionRequest {
-        name: named("r"),
+        name: owned("r"),
         perm: None,
     };
     assert_eq!(
@@ -467,7 +468,7 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
 }
 
 #[tokio::test]
-async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working() {
+async fn bcrypt_waits_until_every_replica_supports_it_and_older_hashes_keep_working() {
     use quorate_kv::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
     let replica = TestReplica::at_first_feature_level();
     let raise = |level| {

@@ -12,7 +12,7 @@
 use quorate_kv::{KvCaller, KvSecret};
 use ring::hmac;
 
-/// The headers that carry a token; the first that is present counts. HTTP clients use the second.
+/// The headers that carry a token; the first one present is used. HTTP clients use `authorization`.
 pub(super) const HEADERS: [&str; 2] = ["token", "authorization"];
 
 const FORMAT: u8 = 1;
@@ -33,7 +33,6 @@ fn key(secret: &KvSecret) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, &secret.0)
 }
 
-/// Creates a signed token.
 pub(super) fn issue(secret: &KvSecret, caller: &KvCaller, now_ms: u64) -> String {
     let mut token = Vec::with_capacity(HEADER_BYTES + caller.user.len() + MAC_BYTES);
     token.push(FORMAT);

@@ -4,7 +4,7 @@
 //! As in etcd, each waiter has a key that is attached to a lease ([`queue`]), and a linearizable operation
 //! confirms that key before the call succeeds. If the client disconnects or times out, its key is deleted,
 //! even if it was still being written. A leader change interrupts no wait: a waiter rechecks this replica's
-//! local state when its predecessor's key or its own changes. Unlike in etcd, the number of waiters is
+//! local state when its own key or its predecessor's key changes. Unlike in etcd, the number of waiters is
 //! bounded, and a waiter whose key is deleted fails at once instead of when it reaches the front.
 //!
 //! Reads and writes go through `KV` and `Lease` with the caller's token. So a user needs permission to read
@@ -191,7 +191,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
             id: 0,
         };
         let mut request = request_with(metadata, request);
-        // A request id identifies one write, and belongs to the write that follows this grant.
+        // Remove the proxy's request id: it identifies the write that follows this grant.
         request.metadata_mut().remove(crate::proxy::REQUEST_ID);
         let granted = self.lease.lease_grant(request).await;
         let granted = granted.map_err(error::from_internal_call)?;

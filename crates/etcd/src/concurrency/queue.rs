@@ -2,7 +2,7 @@
 //!
 //! Keys are named as etcd's Go client names them, so client-side locks such as etcdctl's and server-side
 //! locks exclude each other. Waiters are ordered by the create revision of their keys. A waiter without a
-//! predecessor never gets one, so it is safe to learn that from a stale state.
+//! predecessor never gains one, so even a stale state can show that a waiter is first.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -190,7 +190,6 @@ impl QueueEntry {
         }
     }
 
-    /// A read of the waiter's key.
     pub(super) fn read(&self) -> RangeRequest {
         read(&self.key)
     }
@@ -287,9 +286,9 @@ mod tests {
         };
         let behind = |key: &str| QueuePosition::Behind(Bytes::copy_from_slice(key.as_bytes()));
         let cases = [
-            ("the first one", entry("q/1", 2), QueuePosition::First),
-            ("the second one", entry("q/2", 3), behind("q/1")),
-            ("the third one", entry("q/3", 5), behind("q/2")),
+            ("the first waiter", entry("q/1", 2), QueuePosition::First),
+            ("the second waiter", entry("q/2", 3), behind("q/1")),
+            ("the third waiter", entry("q/3", 5), behind("q/2")),
             ("a deleted key", entry("q/4", 9), QueuePosition::Lost),
             ("a recreated key", entry("q/3", 4), QueuePosition::Lost),
         ];

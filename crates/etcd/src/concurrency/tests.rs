@@ -19,7 +19,6 @@ fn request(lease: i64) -> Request<LockRequest> {
     })
 }
 
-/// Starts a lock request in its own task.
 fn spawn_lock(fixture: &Fixture, request: Request<LockRequest>) -> JoinHandle<Result<LockResponse, Status>> {
     let lock = Lock(Arc::clone(&fixture.queues));
     tokio::spawn(async move { lock.lock(request).await.map(Response::into_inner) })
@@ -106,7 +105,7 @@ async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
         assert_eq!(
             fixture.replica.image().kv_leases().iter().count(),
             leases,
-            "its own lease stays"
+            "only the client's lease remains; a lease granted for the waiter is revoked"
         );
     }
 }
@@ -218,7 +217,7 @@ async fn a_lock_needs_permission_for_its_keys() {
     }
     let image = fixture.replica.image();
     assert_eq!(image.kv_revision().0, 1, "nothing was written");
-    assert_eq!(image.kv_leases().iter().count(), 2, "and no lease is left");
+    assert_eq!(image.kv_leases().iter().count(), 2, "no lease granted for a waiter remains");
 
     acquired(lock_as("root", "b", 1).await.unwrap());
     let second = lock_as("one", "b", 2);

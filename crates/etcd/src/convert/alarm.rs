@@ -1,4 +1,4 @@
-//! Alarms in etcd's messages.
+//! Converts alarms to and from etcd's protobuf messages.
 //!
 //! Clients raise and clear replicated alarms. In addition, a replica lists `NOSPACE` for itself while its
 //! quota is used up.

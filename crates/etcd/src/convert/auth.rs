@@ -1,4 +1,4 @@
-//! Permissions to and from etcd's messages.
+//! Converts permissions to and from etcd's protobuf messages.
 
 use quorate_api::authpb::Permission;
 use quorate_api::authpb::permission::Type;
@@ -34,7 +34,7 @@ pub(crate) fn revoke_permission(request: &AuthRoleRevokePermissionRequest) -> Kv
     }
 }
 
-/// Converts a role's stored permissions. The root role needs none to access everything.
+/// Converts a role's stored permissions. The root role can access everything without any permission.
 pub(crate) fn permissions(permissions: &[KvPermission]) -> Vec<Permission> {
     let permission = |permission: &KvPermission| Permission {
         perm_type: match permission.access {
@@ -70,7 +70,7 @@ mod tests {
                 permission: Some(permission),
             }) = grant_permission(&request)
             else {
-                panic!("a permission");
+                panic!("the grant must convert to a permission");
             };
             assert_eq!((&role[..], permissions(&[permission])), ("r", vec![perm]));
         }

@@ -8,7 +8,7 @@ use quorate_api::etcdserverpb::Compare;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_kv::{KvCompare, KvOperand, KvRelation};
 
-/// A version is never negative, so these compares are true always, never, and if the key exists.
+/// A version is never negative, so version compares can express "always", "never" and "the key exists".
 const ALWAYS: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(-1));
 const NEVER: (KvRelation, KvOperand) = (KvRelation::Less, KvOperand::Version(0));
 const PRESENT: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(0));
@@ -44,8 +44,8 @@ fn convert_relation(relation: CompareResult) -> KvRelation {
     }
 }
 
-fn convert_operand(target: CompareTarget, given: Option<TargetUnion>) -> KvOperand {
-    match (target, given) {
+fn convert_operand(target: CompareTarget, operand: Option<TargetUnion>) -> KvOperand {
+    match (target, operand) {
         (CompareTarget::Version, Some(TargetUnion::Version(version))) => KvOperand::Version(version),
         (CompareTarget::Create, Some(TargetUnion::CreateRevision(revision))) => KvOperand::Create(revision),
         (CompareTarget::Mod, Some(TargetUnion::ModRevision(revision))) => KvOperand::Mod(revision),

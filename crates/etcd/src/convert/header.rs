@@ -15,7 +15,6 @@ pub(crate) struct HeaderFields {
 }
 
 impl HeaderFields {
-    /// The header of a response at `revision`.
     pub(crate) fn header(&self, revision: Revision) -> ResponseHeader {
         // etcd's ids have 64 bits and are never 0, which its clients take for "unknown".
         #[allow(clippy::cast_possible_truncation)]

@@ -21,7 +21,7 @@ pub(crate) fn grant(
     ttl_max_s: Option<u64>,
 ) -> Result<(i64, u64, Command), Invalid> {
     let lease = match request.id {
-        // Positive, as etcd's own are, and never 0.
+        // A generated id is positive, as in etcd.
         0 => (random & i64::MAX.cast_unsigned()).max(1).cast_signed(),
         id => id,
     };
@@ -90,14 +90,14 @@ mod tests {
     fn grants_are_parsed_as_in_etcd() {
         let max = KV_LEASE_TTL_S_MAX.cast_signed();
         let cases = [
-            ("as asked", 7, 60, Ok((7, 60))),
+            ("a chosen id and TTL", 7, 60, Ok((7, 60))),
             ("a generated id", 0, 60, Ok((9, 60))),
             ("a negative id", -7, 60, Ok((-7, 60))),
-            ("no time to live", 7, 0, Ok((7, 2))),
-            ("a negative one", 7, i64::MIN, Ok((7, 2))),
-            ("a short one", 7, 1, Ok((7, 2))),
-            ("the longest", 7, max, Ok((7, KV_LEASE_TTL_S_MAX))),
-            ("too long", 7, max + 1, Err(Invalid::TtlTooLarge)),
+            ("a TTL of zero", 7, 0, Ok((7, 2))),
+            ("a negative TTL", 7, i64::MIN, Ok((7, 2))),
+            ("a TTL below the minimum", 7, 1, Ok((7, 2))),
+            ("the maximum TTL", 7, max, Ok((7, KV_LEASE_TTL_S_MAX))),
+            ("a TTL above the maximum", 7, max + 1, Err(Invalid::TtlTooLarge)),
         ];
         for (name, id, ttl, want) in cases {
             let parsed = grant(&LeaseGrantRequest { id, ttl }, 9, None);
@@ -110,10 +110,10 @@ mod tests {
     fn the_cap_shortens_the_granted_ttl() {
         let max = KV_LEASE_TTL_S_MAX.cast_signed();
         let cases = [
-            ("longer", 60, Ok(10)),
-            ("as long", 10, Ok(10)),
-            ("shorter", 3, Ok(3)),
-            ("none", 0, Ok(2)),
+            ("above the cap", 60, Ok(10)),
+            ("at the cap", 10, Ok(10)),
+            ("below the cap", 3, Ok(3)),
+            ("a TTL of zero", 0, Ok(2)),
             ("above etcd's maximum", max + 1, Err(Invalid::TtlTooLarge)),
         ];
         for (name, ttl, want) in cases {

@@ -1,5 +1,5 @@
-//! `Status` and `Downgrade` in etcd's messages. Figures are those of the replica that responds; a field with
-//! no equivalent is zero.
+//! Builds etcd's `Status` response and `Downgrade` errors. A status describes the replica that responds; a
+//! field with no equivalent is zero.
 
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_api::etcdserverpb::{DowngradeRequest, ResponseHeader, StatusResponse};
@@ -73,7 +73,7 @@ pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<AdminError, Invali
     }
 }
 
-/// `3.4`, `3.4.7` or `3.4.7-rc.0+build`.
+/// Whether `version` has the form `3.4`, `3.4.7` or `3.4.7-rc.0+build`.
 fn is_release(version: &str) -> bool {
     let (numbers, has_suffix) = match version.split_once(['-', '+']) {
         Some((numbers, _)) => (numbers, true),

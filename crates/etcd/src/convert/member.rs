@@ -1,8 +1,8 @@
-//! Members as etcd's clients see them, and what each of their requests changes. The leader decides whether a
-//! change is safe.
+//! Converts members to etcd's messages, and etcd's member requests to membership changes. The leader decides
+//! whether a change is safe.
 //!
-//! A replica may be added before it starts, as in etcd, or join first as a learner. Adding it then confirms
-//! or promotes it.
+//! A replica may be added before it starts, as in etcd, or join first as a learner. Adding such a learner
+//! changes nothing, or promotes it if it is added as a voter.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl Scheme {
 
 /// The members of the Raft group, and those that were added and have not started.
 pub(crate) struct Members {
-    /// Each with whether it is a voter.
+    /// The members of the Raft group, each with whether it is a voter.
     started: Vec<(Member, bool)>,
     pub(crate) unstarted: Vec<PendingMember>,
 }
@@ -102,7 +102,7 @@ impl Members {
 pub(crate) enum Addition {
     /// Adds an unstarted member with this peer address.
     Unstarted(String),
-    /// Nothing: it has joined as a learner already.
+    /// Changes nothing, because the replica has already joined as a learner.
     Joined(NodeId),
     /// Promotes a learner that has joined already.
     Promote(NodeId),
@@ -181,7 +181,6 @@ pub(crate) fn promotion(id: u64, members: &Members) -> Result<MemberChange, Admi
     }
 }
 
-/// The change that lets `node` vote.
 pub(crate) fn promote_change(node: NodeId) -> MemberChange {
     MemberChange {
         promote: BTreeSet::from([node]),
@@ -190,7 +189,8 @@ pub(crate) fn promote_change(node: NodeId) -> MemberChange {
     }
 }
 
-/// The only one of `addresses`, unless a member other than `owner` has it.
+/// Returns the single address in `addresses`. Fails if there are several, or a member other than `owner` uses
+/// one.
 pub(crate) fn free_address(
     mut addresses: BTreeSet<String>,
     owner: Option<NodeId>,
@@ -273,9 +273,9 @@ mod tests {
             (&["http://a:1", "nothing"], bad),
             (&long, bad),
         ];
-        for (given, want) in cases {
-            let want = want.map(|addresses| addresses.iter().map(|one| (*one).to_owned()).collect());
-            assert_eq!(addresses(&urls(given)), want, "{given:?}");
+        for (peer_urls, want) in cases {
+            let want = want.map(|addresses| addresses.iter().map(|text| (*text).to_owned()).collect());
+            assert_eq!(addresses(&urls(peer_urls)), want, "{peer_urls:?}");
         }
     }
 
@@ -331,8 +331,8 @@ mod tests {
                 Err(AdminError::PeerUrlTaken),
             ),
         ];
-        for (case, given, is_learner, want) in cases {
-            let addresses = addresses(&urls(given)).unwrap();
+        for (case, peer_urls, is_learner, want) in cases {
+            let addresses = addresses(&urls(peer_urls)).unwrap();
             assert_eq!(addition(addresses, is_learner, &members), want, "{case}");
         }
     }
@@ -364,31 +364,31 @@ mod tests {
     fn a_member_moves_to_one_address_that_is_free() {
         let members = Members::new(membership(&[1, 2, 3], &[4]), Vec::new());
         let cases: Vec<(&str, &[&str], Result<&str, AdminError>)> = vec![
-            ("as it is", &["http://r2:2380"], Ok("r2:2380")),
+            ("its current address", &["http://r2:2380"], Ok("r2:2380")),
             (
-                "as it is, twice",
+                "its current address, twice",
                 &["http://r2:2380", "https://r2:2380"],
                 Ok("r2:2380"),
             ),
-            ("another one", &["http://r9:2380"], Ok("r9:2380")),
+            ("an unused address", &["http://r9:2380"], Ok("r9:2380")),
             (
-                "one more",
+                "its current address and an unused address",
                 &["http://r2:2380", "http://r9:2380"],
                 Err(AdminError::SeveralPeerUrls),
             ),
             (
-                "another member's",
+                "another member's address",
                 &["http://r1:2380"],
                 Err(AdminError::PeerUrlTaken),
             ),
             (
-                "another member's beside its own",
+                "its current address and another member's address",
                 &["http://r2:2380", "http://r4:2380"],
                 Err(AdminError::PeerUrlTaken),
             ),
         ];
-        for (case, given, want) in cases {
-            let addresses = addresses(&urls(given)).unwrap();
+        for (case, peer_urls, want) in cases {
+            let addresses = addresses(&urls(peer_urls)).unwrap();
             let got = free_address(addresses, Some(NodeId(2)), &members);
             let want = want.map(str::to_owned);
             assert_eq!(got, want, "{case}");

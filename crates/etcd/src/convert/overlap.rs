@@ -5,7 +5,7 @@
 //! range end is one zero byte conflicts with nothing, and two deletes never conflict. So the state machine
 //! must still tolerate a key that is written twice.
 //!
-//! For any keys, the check costs as much as sorting them once per nesting level.
+//! In the worst case, the check costs as much as sorting the keys once per nesting level.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub(super) fn check(request: &TxnRequest) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// What a branch might write.
+/// The keys that a branch might put or delete.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -42,8 +42,8 @@ fn writes(ops: &[RequestOp]) -> Result<Writes<'_>, Invalid> {
     }
     for op in ops {
         if let Some(Request::RequestPut(put)) = &op.request {
-            let known = all.puts.contains(&put.key[..]);
-            all.put(&put.key, known)?;
+            let is_put_already = all.puts.contains(&put.key[..]);
+            all.put(&put.key, is_put_already)?;
         }
     }
     Ok(all)
@@ -53,12 +53,12 @@ impl<'a> Writes<'a> {
     /// Adds the writes of a nested transaction. Only one of its branches runs, so they may put the same key.
     fn include(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
         for &key in &success.puts {
-            let known = self.puts.contains(key);
-            self.put(key, known)?;
+            let is_put_already = self.puts.contains(key);
+            self.put(key, is_put_already)?;
         }
         for &key in &failure.puts {
-            let known = self.puts.contains(key) && !success.puts.contains(key);
-            self.put(key, known)?;
+            let is_put_already = self.puts.contains(key) && !success.puts.contains(key);
+            self.put(key, is_put_already)?;
         }
         self.deletes.join(success.deletes);
         self.deletes.join(failure.deletes);
@@ -127,20 +127,20 @@ mod tests {
 
     #[test]
     fn duplicate_keys_are_detected_as_in_etcd() {
-        let (ok, twice) = (Ok(()), Err(Invalid::DuplicateKey));
+        let (ok, duplicate) = (Ok(()), Err(Invalid::DuplicateKey));
         let nested = |success, failure| txn(&[], success, failure);
         let cases: Vec<(&str, Vec<RequestOp>, Result<(), Invalid>)> = vec![
             ("nothing", vec![], ok),
             ("two keys", vec![put("a"), put("b")], ok),
-            ("one key twice", vec![put("a"), put("a")], twice),
+            ("one key twice", vec![put("a"), put("a")], duplicate),
             ("put and read", vec![put("a"), get("a"), get("a")], ok),
-            ("put and delete", vec![put("a"), delete("a", "")], twice),
-            ("delete and put", vec![delete("a", ""), put("a")], twice),
-            ("delete beside", vec![delete("a", ""), put("a0")], ok),
-            ("in a range", vec![delete("a", "c"), put("b")], twice),
-            ("a range's first", vec![delete("a", "c"), put("a")], twice),
-            ("a range's end", vec![delete("a", "c"), put("c")], ok),
-            ("before a range", vec![delete("b", "c"), put("a")], ok),
+            ("put and delete", vec![put("a"), delete("a", "")], duplicate),
+            ("delete and put", vec![delete("a", ""), put("a")], duplicate),
+            ("a delete of another key", vec![delete("a", ""), put("a0")], ok),
+            ("a put in a deleted range", vec![delete("a", "c"), put("b")], duplicate),
+            ("a put at the range's start", vec![delete("a", "c"), put("a")], duplicate),
+            ("a put at the exclusive end", vec![delete("a", "c"), put("c")], ok),
+            ("a put before the range", vec![delete("b", "c"), put("a")], ok),
             ("an empty range", vec![delete("c", "a"), put("b"), put("c")], ok),
             (
                 "an open-ended range",
@@ -155,12 +155,12 @@ mod tests {
             (
                 "overlapping ranges",
                 vec![delete("a", "c"), delete("f", "h"), delete("b", "g"), put("e")],
-                twice,
+                duplicate,
             ),
             (
                 "a range within another",
                 vec![delete("a", "z"), delete("b", "c"), put("y")],
-                twice,
+                duplicate,
             ),
             (
                 "branches exclude one another",
@@ -168,29 +168,29 @@ mod tests {
                 ok,
             ),
             (
-                "a nested put and one beside it",
+                "a nested put and an outer put",
                 vec![nested(vec![put("a")], vec![]), put("a")],
-                twice,
+                duplicate,
             ),
             (
-                "nested in the other branch",
+                "an outer put and a put in a nested failure branch",
                 vec![put("a"), nested(vec![], vec![put("a")])],
-                twice,
+                duplicate,
             ),
             (
                 "two nested puts",
                 vec![nested(vec![put("a")], vec![]), nested(vec![], vec![put("a")])],
-                twice,
+                duplicate,
             ),
             (
-                "a nested put under a delete",
+                "a nested put in a deleted range",
                 vec![nested(vec![put("b")], vec![]), delete("a", "c")],
-                twice,
+                duplicate,
             ),
             (
-                "a nested delete over a put",
+                "a put in the range of a nested delete",
                 vec![put("b"), nested(vec![], vec![delete("a", "c")])],
-                twice,
+                duplicate,
             ),
             (
                 "a nested delete, then a nested put",
@@ -198,7 +198,7 @@ mod tests {
                     nested(vec![delete("a", "")], vec![]),
                     nested(vec![put("a")], vec![]),
                 ],
-                twice,
+                duplicate,
             ),
             (
                 "a nested put, then a nested delete",
@@ -214,9 +214,9 @@ mod tests {
                 ok,
             ),
             (
-                "two levels down",
+                "an outer put and a put nested two levels deep",
                 vec![nested(vec![nested(vec![put("a")], vec![])], vec![]), put("a")],
-                twice,
+                duplicate,
             ),
         ];
         for (name, ops, want) in cases {
@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn ranges_are_joined_as_sets() {
-        // Every pair of ranges over a small alphabet, against a plain list of the keys.
+        // Compare the set with a direct check, for triples of ranges over six keys. A number encodes a range
+        // as `6 * start + end`.
         let keys: Vec<Vec<u8>> = (b'a'..=b'f').map(|byte| vec![byte]).collect();
         for first in 0..36 {
             for second in 0..36 {

@@ -91,14 +91,15 @@ pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invali
     Ok(Command::from(convert_txn(request)?))
 }
 
-/// Whether a transaction has ranges and all of them accept a stale state. Compares alone never do.
+/// Whether a transaction has ranges and all of them accept a stale state. A transaction with only compares is
+/// never serializable.
 pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
     let mut ops = request.success.iter().chain(&request.failure).peekable();
     ops.peek().is_some()
         && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-/// The quota is released at once, so `physical` has nothing more to wait for.
+/// Converts a compaction. `physical` is ignored, because a compaction frees its space at once.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
     let revision = u64::try_from(request.revision).map_err(|_| Invalid::Compacted)?;
     Ok(Command::Kv(KvCommand::Compact { revision }))

@@ -17,7 +17,7 @@ fn txn_request(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
 }
 
 /// One put inside `depth` levels of transactions, counting the outermost.
-fn deep(depth: usize) -> TxnRequest {
+fn nested_put(depth: usize) -> TxnRequest {
     let mut request = txn_request(vec![put("k")], Vec::new());
     for _ in 1..depth {
         request = txn_request(vec![op(Request::RequestTxn(request))], Vec::new());
@@ -62,7 +62,7 @@ fn reads_are_checked_as_etcd_checks_them() {
 
 #[test]
 fn negative_range_fields_mean_what_they_mean_in_etcd() {
-    let whole = RangeRequest {
+    let all_fields = RangeRequest {
         key: bytes("k"),
         range_end: bytes("l"),
         limit: 5,
@@ -91,7 +91,7 @@ fn negative_range_fields_mean_what_they_mean_in_etcd() {
         min_create_revision: 3,
         max_create_revision: 4,
     };
-    assert_eq!(range(whole.clone()), Ok(want.clone()));
+    assert_eq!(range(all_fields.clone()), Ok(want.clone()));
     let negative = RangeRequest {
         limit: -1,
         revision: i64::MIN,
@@ -99,7 +99,7 @@ fn negative_range_fields_mean_what_they_mean_in_etcd() {
         max_mod_revision: -1,
         min_create_revision: -7,
         max_create_revision: 0,
-        ..whole
+        ..all_fields
     };
     let want = KvRange {
         limit: 0,
@@ -181,19 +181,19 @@ fn transactions_are_checked_as_etcd_checks_them() {
         request.sort_order = 7;
         op(Request::RequestRange(request))
     };
-    let none = || RequestOp { request: None };
+    let empty_op = || RequestOp { request: None };
     let compares = |count| TxnRequest {
         compare: vec![is_absent("k"); count],
         ..TxnRequest::default()
     };
-    let many = Err(Invalid::TooManyOps);
+    let too_many_ops = Err(Invalid::TooManyOps);
     let cases: Vec<(&str, TxnRequest, Result<(), Invalid>)> = vec![
         ("nothing", TxnRequest::default(), Ok(())),
         ("128 compares", compares(128), Ok(())),
-        ("129 compares", compares(129), many),
-        ("128 of each", txn_request(ops(128), ops(128)), Ok(())),
-        ("129 for success", txn_request(ops(129), vec![]), many),
-        ("129 for failure", txn_request(vec![], ops(129)), many),
+        ("129 compares", compares(129), too_many_ops),
+        ("128 operations in each branch", txn_request(ops(128), ops(128)), Ok(())),
+        ("129 success operations", txn_request(ops(129), vec![]), too_many_ops),
+        ("129 failure operations", txn_request(vec![], ops(129)), too_many_ops),
         (
             "a compare without a key",
             TxnRequest {
@@ -206,18 +206,18 @@ fn transactions_are_checked_as_etcd_checks_them() {
             "a compare without a key before a bad operation",
             TxnRequest {
                 compare: vec![Compare::default()],
-                ..txn_request(vec![none()], vec![])
+                ..txn_request(vec![empty_op()], vec![])
             },
             Err(Invalid::KeyMissing),
         ),
         (
             "no operation",
-            txn_request(vec![none()], vec![]),
+            txn_request(vec![empty_op()], vec![]),
             Err(Invalid::OpMissing),
         ),
         (
             "success is checked first",
-            txn_request(vec![none()], vec![bad_put()]),
+            txn_request(vec![empty_op()], vec![bad_put()]),
             Err(Invalid::OpMissing),
         ),
         (
@@ -241,23 +241,23 @@ fn transactions_are_checked_as_etcd_checks_them() {
             Err(Invalid::KeyMissing),
         ),
         (
-            "a bad put within",
+            "a bad put in a nested transaction",
             txn_request(vec![nested(&[], vec![], vec![bad_put()])], vec![]),
             Err(Invalid::ValueProvided),
         ),
         // A nested transaction may use the operations that the outer one's longest list leaves over.
         (
-            "127 within one",
+            "1 outer and 127 nested operations",
             txn_request(vec![nested(&[], ops(127), vec![])], vec![]),
             Ok(()),
         ),
         (
-            "128 within one",
+            "1 outer and 128 nested operations",
             txn_request(vec![nested(&[], ops(128), vec![])], vec![]),
-            many,
+            too_many_ops,
         ),
         (
-            "one within 128",
+            "128 outer operations and 1 nested operation",
             txn_request(
                 ops(127)
                     .into_iter()
@@ -265,10 +265,10 @@ fn transactions_are_checked_as_etcd_checks_them() {
                     .collect(),
                 vec![],
             ),
-            many,
+            too_many_ops,
         ),
         (
-            "an empty one within 128",
+            "128 outer operations, one an empty transaction",
             txn_request(
                 ops(127)
                     .into_iter()
@@ -279,13 +279,13 @@ fn transactions_are_checked_as_etcd_checks_them() {
             Ok(()),
         ),
         (
-            "compares count within",
+            "nested compares count towards the limit",
             txn_request(vec![nested(&["k"; 128], vec![], vec![])], vec![]),
-            many,
+            too_many_ops,
         ),
-        ("the maximum depth", deep(TXN_DEPTH_MAX), Ok(())),
-        ("one deeper", deep(TXN_DEPTH_MAX + 1), many),
-        ("far deeper than etcd allows", deep(1_000), many),
+        ("the maximum depth", nested_put(TXN_DEPTH_MAX), Ok(())),
+        ("one level too deep", nested_put(TXN_DEPTH_MAX + 1), too_many_ops),
+        ("far deeper than etcd allows", nested_put(1_000), too_many_ops),
         (
             "a key twice",
             txn_request(vec![put("k"), put("k")], vec![]),
@@ -314,15 +314,15 @@ fn the_size_of_a_transaction_is_checked_last() {
         request.value = vec![0; REQUEST_BYTES_MAX / 2].into();
         op(Request::RequestPut(request))
     };
-    let apart = txn_request(vec![large("a"), large("b")], vec![]);
-    assert_eq!(txn(apart, Limits::DEFAULT).map(drop), Err(Invalid::TooLarge));
+    let distinct_keys = txn_request(vec![large("a"), large("b")], vec![]);
+    assert_eq!(txn(distinct_keys, Limits::DEFAULT).map(drop), Err(Invalid::TooLarge));
     let twice = txn_request(vec![large("a"), large("a")], vec![]);
     assert_eq!(txn(twice, Limits::DEFAULT).map(drop), Err(Invalid::DuplicateKey));
 }
 
 #[test]
 fn a_transaction_with_the_most_operations_is_checked_quickly() {
-    // A budget of 128 over three levels: 43, 42 and 42 in both branches each.
+    // The limit of 128 operations is spread over three nesting levels, with 43, 42 and 42 operations.
     let leaves = |at: usize| {
         let ops = |branch: usize| {
             let keys = (0..42).map(move |leaf| format!("{at:x}.{branch}.{leaf:x}"));
@@ -378,7 +378,7 @@ fn a_command_keeps_every_field_of_its_request() {
         failure: vec![nested(&[], vec![], vec![])],
     };
     let Ok(Command::Kv(KvCommand::Txn(converted))) = txn(request, Limits::DEFAULT) else {
-        panic!("a good transaction");
+        panic!("the transaction must convert");
     };
     assert_eq!(converted.compares.len(), 1);
     let get = KvRange {

@@ -15,12 +15,12 @@ use quorate_types::Revision;
 use super::header::HeaderFields;
 use super::signed;
 
-pub(crate) fn range(header: ResponseHeader, ranged: KvRangeResult) -> RangeResponse {
+pub(crate) fn range(header: ResponseHeader, range_result: KvRangeResult) -> RangeResponse {
     RangeResponse {
         header: Some(header),
-        kvs: ranged.rows.into_iter().map(key_value).collect(),
-        more: ranged.more,
-        count: signed(ranged.count),
+        kvs: range_result.rows.into_iter().map(key_value).collect(),
+        more: range_result.more,
+        count: signed(range_result.count),
     }
 }
 
@@ -44,7 +44,6 @@ pub(crate) fn txn(fields: &HeaderFields, reply: KvTxnReply) -> TxnResponse {
     txn_response(fields.header(reply.revision), reply.result)
 }
 
-/// The result of a transaction of one operation.
 pub(crate) fn single_result(reply: KvTxnReply) -> Option<KvResultKind> {
     let [result]: [KvResult; 1] = reply.result.results.try_into().ok()?;
     Some(result.kind)
@@ -84,7 +83,7 @@ pub(crate) fn op_header(revision: Revision) -> ResponseHeader {
 fn op(result: KvResult) -> ResponseOp {
     let header = op_header(result.revision);
     let response = match result.kind {
-        KvResultKind::Range(ranged) => Response::ResponseRange(range(header, ranged)),
+        KvResultKind::Range(range_result) => Response::ResponseRange(range(header, range_result)),
         KvResultKind::Put { before } => Response::ResponsePut(put_response(header, before)),
         KvResultKind::Delete { deleted, before } => {
             Response::ResponseDeleteRange(delete_response(header, deleted, before))
@@ -158,12 +157,12 @@ mod tests {
 
     #[test]
     fn a_range_response_keeps_every_field_of_a_row() {
-        let ranged = KvRangeResult {
+        let range_result = KvRangeResult {
             rows: vec![row("a", -3)],
             more: true,
             count: 7,
         };
-        let response = range(FIELDS.header(Revision(8)), ranged);
+        let response = range(FIELDS.header(Revision(8)), range_result);
         let kv = KeyValue {
             key: Bytes::from_static(b"a"),
             create_revision: 3,

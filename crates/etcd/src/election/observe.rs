@@ -36,7 +36,6 @@ struct Observer<R> {
     _permit: OwnedSemaphorePermit,
 }
 
-/// What an observer is watching.
 enum Watching {
     /// Nothing: the observer must look up the leader.
     Nothing,
@@ -151,7 +150,6 @@ impl<R: ReplicaApi> Observer<R> {
         self.watching = Watching::Nothing;
     }
 
-    /// Waits for events.
     async fn receive_events(&mut self) -> Result<(), Status> {
         let responses = match &mut self.watching {
             Watching::Nothing => return Ok(()),
@@ -216,19 +214,19 @@ mod tests {
         let leader = observer.next().await.unwrap().kv.unwrap();
         assert_eq!((leader.key, leader.value), (bytes("e/1"), bytes("b")));
 
-        let full = WatchResponse {
+        let rejected = WatchResponse {
             created: true,
             canceled: true,
             ..WatchResponse::default()
         };
-        observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(full.clone())])));
-        let status = observer.next().await.expect_err("no watch");
+        observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(rejected.clone())])));
+        let status = observer.next().await.expect_err("the watch was rejected");
         assert_eq!(status.message(), "etcdserver: too many requests");
 
-        // A watch that is denied looks the same.
+        // A watch that lacks permission gets the same response, but the observer must report the auth error.
         enable_auth(&fixture.replica);
-        observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(full)])));
-        let status = observer.next().await.expect_err("no user");
+        observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(rejected)])));
+        let status = observer.next().await.expect_err("the request has no user");
         assert_eq!(status.message(), "etcdserver: user name is empty");
     }
 }

@@ -99,14 +99,14 @@ fn expected(revision: i64, what: &str) -> (i64, String) {
     (revision, what.to_owned())
 }
 
-fn unknown(text: &str) -> (Code, String) {
+fn unknown_code_error(text: &str) -> (Code, String) {
     (Code::Unknown, text.to_owned())
 }
 
 #[tokio::test]
 async fn candidates_lead_one_after_the_other() {
     let fixture = Fixture::with_leases(&[1, 2]);
-    assert_eq!(error_of(leader(&fixture).await), unknown("election: no leader"));
+    assert_eq!(error_of(leader(&fixture).await), unknown_code_error("election: no leader"));
     let (revision, first) = elected(spawn_campaign(&fixture, 1, "a")).await;
     assert_eq!((revision, &first), (2, &key(1, 2)));
     let second = spawn_campaign(&fixture, 2, "b");
@@ -114,7 +114,7 @@ async fn candidates_lead_one_after_the_other() {
     assert_eq!(leader(&fixture).await.unwrap(), expected(3, "e/1=a@2"));
     assert_eq!(proclaim(&fixture, &first, "c").await.unwrap(), 4);
     yield_now().await;
-    assert!(!second.is_finished(), "a proclamation ends no wait");
+    assert!(!second.is_finished(), "a proclamation does not elect the second candidate");
     // Campaigning again with another value proclaims that value.
     assert_eq!(elected(spawn_campaign(&fixture, 1, "d")).await, (4, key(1, 2)));
     assert_eq!(leader(&fixture).await.unwrap(), expected(5, "e/1=d@5"));
@@ -128,7 +128,7 @@ async fn candidates_lead_one_after_the_other() {
     );
     assert_eq!(
         error_of(proclaim(&fixture, &first, "x").await),
-        unknown("election: not leader")
+        unknown_code_error("election: not leader")
     );
     assert_eq!(
         resign(&fixture, &first).await,
@@ -148,13 +148,13 @@ async fn a_candidate_without_a_key_does_not_lead() {
         .replica
         .apply_all([Command::Kv(KvCommand::RevokeLease { lease: 2 })]);
     let result = second.await.unwrap().map(drop);
-    assert_eq!(error_of(result), unknown("mutex: session is expired"));
+    assert_eq!(error_of(result), unknown_code_error("mutex: session is expired"));
 }
 
 #[tokio::test]
 async fn requests_without_a_leader_key_are_rejected() {
     let fixture = Fixture::with_leases(&[1]);
-    let missing = unknown("\"leader\" field must be provided");
+    let missing = unknown_code_error("\"leader\" field must be provided");
     let proclaimed = election(&fixture)
         .proclaim(Request::new(ProclaimRequest::default()))
         .await;
@@ -164,7 +164,7 @@ async fn requests_without_a_leader_key_are_rejected() {
         .await;
     assert_eq!(error_of(resigned), missing);
     let no_key = LeaderKey::default();
-    let empty = unknown("etcdserver: key is not provided");
+    let empty = unknown_code_error("etcdserver: key is not provided");
     assert_eq!(error_of(proclaim(&fixture, &no_key, "x").await), empty);
 }
 

@@ -1,7 +1,7 @@
 //! The budget for response bytes in flight.
 //!
-//! Small responses need none. Medium and large ones have a pool each, so that a get of one big value does not
-//! queue behind a list of everything. Each pool serves its waiters in order.
+//! Small responses need no budget. Medium and large responses have a pool each, so that a get of one big
+//! value does not queue behind a list of everything. Each pool serves its waiters in order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,7 +27,7 @@ struct Pool {
     waiters: AtomicUsize,
 }
 
-/// A response's share of a pool, returned as the response is sent and when this is dropped.
+/// A response's share of a pool. It is released gradually as the response is sent, and fully on drop.
 pub(super) struct Reservation {
     pool: Arc<Pool>,
     unsent_bytes: usize,
@@ -57,7 +57,7 @@ impl Pool {
 }
 
 impl Budget {
-    /// Large responses get a quarter of the quota.
+    /// Large responses get a quarter of the storage quota.
     pub(super) fn for_quota(quota_bytes: u64) -> Self {
         let large = usize::try_from(quota_bytes / 4).unwrap_or(usize::MAX);
         Self {
@@ -95,7 +95,7 @@ impl Budget {
 }
 
 impl Reservation {
-    /// Returns the share of bytes that have been sent.
+    /// Gives the permits for `bytes` sent bytes back to the pool.
     pub(super) fn release(&mut self, bytes: usize) {
         let held = self.pool.share(self.unsent_bytes);
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);

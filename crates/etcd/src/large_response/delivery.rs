@@ -1,7 +1,7 @@
 //! Passes the chunks of a response to the connection as fast as the client reads them.
 //!
-//! The connection does not poll a response whose client has stopped reading. So a task holds the rows and the
-//! reservation, and gives both up when the client is too slow.
+//! The connection does not poll a response whose client has stopped reading. So a task holds the key-value
+//! pairs and their reserved share of the memory budget, and drops both when the client is too slow.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -26,7 +26,7 @@ pub(crate) struct Delivery<T> {
 }
 
 impl<T: Send + 'static> Delivery<T> {
-    /// Each chunk comes with its size in bytes.
+    /// Starts the task that sends `chunks`, each of which comes with its size in bytes.
     pub(super) fn start(
         mut chunks: impl Iterator<Item = (usize, T)> + Send + 'static,
         reservation: Option<Reservation>,
@@ -35,7 +35,7 @@ impl<T: Send + 'static> Delivery<T> {
         tokio::spawn(async move {
             let mut reservation = reservation;
             if deliver(&mut chunks, &mut reservation, sender).await.is_none() {
-                // There may be millions of rows left.
+                // There may be millions of key-value pairs left to free.
                 blocking(|| drop(chunks));
             }
         });
@@ -46,14 +46,14 @@ impl<T: Send + 'static> Delivery<T> {
     }
 }
 
-/// `None` if the client has left or is too slow.
+/// Sends all chunks. Returns `None` if the client has disconnected or is too slow.
 async fn deliver<T>(
     chunks: &mut impl Iterator<Item = (usize, T)>,
     reservation: &mut Option<Reservation>,
     sender: mpsc::Sender<Option<T>>,
 ) -> Option<()> {
     let mut last_read = Instant::now();
-    // Each chunk that the client reads extends this by the time that it would take at the minimum rate.
+    // Each chunk that the client reads extends this deadline by the chunk's duration at the minimum rate.
     let mut due = last_read + RESPONSE_LAG_MAX;
     loop {
         let slot = timeout(CHECK_EVERY, sender.reserve()).await;

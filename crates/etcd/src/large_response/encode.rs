@@ -1,7 +1,7 @@
 //! Encodes a response a chunk at a time, so that its values are never all copied at once.
 //!
-//! Protobuf allows fields in any order. So each message is encoded by prost without its rows, and the rows
-//! follow as further fields.
+//! Protobuf allows fields in any order. So each message is encoded by prost without its rows (its key-value
+//! pairs), and the rows follow as further fields.
 
 use std::collections::VecDeque;
 use std::vec::IntoIter;
@@ -72,31 +72,31 @@ impl Encoded {
         let header = Some(header);
         match kind {
             KvResultKind::Range(KvRangeResult { rows, more, count }) => {
-                let rest = RangeResponse {
+                let without_rows = RangeResponse {
                     header,
                     kvs: Vec::new(),
                     more,
                     count: signed(count),
                 };
-                (OP_RANGE, Self::of(&rest).with_rows(RANGE_KVS, rows))
+                (OP_RANGE, Self::of(&without_rows).with_rows(RANGE_KVS, rows))
             }
             KvResultKind::Put { before } => {
-                let rest = PutResponse {
+                let without_rows = PutResponse {
                     header,
                     prev_kv: None,
                 };
                 (
                     OP_PUT,
-                    Self::of(&rest).with_rows(PUT_PREV_KV, before.into_iter().collect()),
+                    Self::of(&without_rows).with_rows(PUT_PREV_KV, before.into_iter().collect()),
                 )
             }
             KvResultKind::Delete { deleted, before } => {
-                let rest = DeleteRangeResponse {
+                let without_rows = DeleteRangeResponse {
                     header,
                     deleted: signed(deleted),
                     prev_kvs: Vec::new(),
                 };
-                (OP_DELETE, Self::of(&rest).with_rows(DELETE_PREV_KVS, before))
+                (OP_DELETE, Self::of(&without_rows).with_rows(DELETE_PREV_KVS, before))
             }
             KvResultKind::Txn(nested) => (OP_TXN, Self::txn(ResponseHeader::default(), nested)),
         }
@@ -132,7 +132,7 @@ impl Encoded {
     pub(super) fn into_chunks(self) -> impl Iterator<Item = Bytes> + Send + 'static {
         let length = u32::try_from(self.bytes).expect("a message within the limit");
         let mut parts = self.parts;
-        // Not compressed, then the length.
+        // gRPC's frame header: a zero byte for "not compressed", then the length.
         let mut buffer = [&[0][..], &length.to_be_bytes()].concat();
         let mut sent = 0;
         std::iter::from_fn(move || {
@@ -154,7 +154,7 @@ impl Encoded {
                 }
                 parts.pop_front();
             }
-            // A copy, so that a chunk that waits for a stalled client does not keep a whole large value.
+            // Copy, so that a chunk that waits for a stalled client does not keep a whole large value.
             let chunk = Bytes::copy_from_slice(&buffer[sent..buffer.len().min(sent + 2 * CHUNK_BYTES)]);
             sent += chunk.len();
             (!chunk.is_empty()).then_some(chunk)
@@ -163,7 +163,7 @@ impl Encoded {
 }
 
 /// The integer fields of a `KeyValue` with their field numbers, omitting zeros.
-fn numbers(KeyRow { row, .. }: &KeyRow) -> impl Iterator<Item = (u32, u64)> + use<> {
+fn integer_fields(KeyRow { row, .. }: &KeyRow) -> impl Iterator<Item = (u32, u64)> + use<> {
     let fields = [
         (2, row.create_revision.0),
         (3, row.mod_revision.0),
@@ -174,27 +174,27 @@ fn numbers(KeyRow { row, .. }: &KeyRow) -> impl Iterator<Item = (u32, u64)> + us
 }
 
 /// The key and the value with their field numbers, omitting empty ones.
-fn strings(row: &KeyRow) -> impl Iterator<Item = (u32, &Bytes)> {
+fn bytes_fields(row: &KeyRow) -> impl Iterator<Item = (u32, &Bytes)> {
     let fields = [(1, &row.key), (5, &row.row.value)];
     fields.into_iter().filter(|(_, bytes)| !bytes.is_empty())
 }
 
 fn row_len(row: &KeyRow) -> usize {
-    let numbers = numbers(row).map(|(_, number)| 1 + encoded_len_varint(number));
+    let numbers = integer_fields(row).map(|(_, number)| 1 + encoded_len_varint(number));
     numbers
-        .chain(strings(row).map(|(_, bytes)| field_len(bytes.len())))
+        .chain(bytes_fields(row).map(|(_, bytes)| field_len(bytes.len())))
         .sum()
 }
 
-/// Not through prost's `KeyValue`: the first clone of a stored value allocates a reference count, which stays
-/// as long as the value.
+/// Encodes a row directly. prost's `KeyValue` would need a clone, and the first clone of a stored value
+/// allocates a reference count, which stays as long as the value.
 fn put_row(field: u32, row: &KeyRow, buffer: &mut Vec<u8>) {
     put_prefix(field, row_len(row), buffer);
-    for (field, bytes) in strings(row) {
+    for (field, bytes) in bytes_fields(row) {
         put_prefix(field, bytes.len(), buffer);
         buffer.extend_from_slice(bytes);
     }
-    for (field, number) in numbers(row) {
+    for (field, number) in integer_fields(row) {
         encode_key(field, WireType::Varint, buffer);
         encode_varint(number, buffer);
     }

@@ -1,4 +1,4 @@
-//! Large responses of the KV service.
+//! Builds and sends large KV responses within a memory budget. A row is a key-value pair.
 //!
 //! A read that visits many keys runs off the runtime's threads. It first finds the size of its result and
 //! reserves that in the [budget]. The result only refers to the rows of the state, and is [encoded](encode) a
@@ -45,12 +45,12 @@ pub(crate) struct Responder {
 }
 
 /// A result, and its share of the budget if that was reserved in advance.
-pub(crate) struct Built<T> {
+pub(crate) struct Budgeted<T> {
     result: T,
     reservation: Option<Reservation>,
 }
 
-impl<T> Built<T> {
+impl<T> Budgeted<T> {
     /// A result that took little time and memory to build.
     pub(crate) fn short(result: T) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl<T> Built<T> {
 }
 
 impl Responder {
-    /// For a service whose responses pass through [`with_chunks`].
+    /// Creates a responder for a service whose responses pass through [`with_chunks`].
     pub(crate) fn chunked(quota_bytes: u64) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
@@ -71,7 +71,7 @@ impl Responder {
         }
     }
 
-    /// For a service that is called directly.
+    /// Creates a responder that returns whole messages, for a service that is called directly.
     pub(crate) fn whole() -> Self {
         Self {
             is_chunked: false,
@@ -79,24 +79,27 @@ impl Responder {
         }
     }
 
-    /// Waits until a result of this `cost` fits the budget, and then builds it. Both functions may take long.
+    /// Waits until a result of this `cost` fits the budget, and then builds it. `cost` and `read` may be
+    /// slow.
     pub(crate) async fn build<T>(
         &self,
         image: Image,
         deadline: Instant,
         cost: impl FnOnce(&Image) -> KvCost,
         read: impl FnOnce(&Image) -> Result<T, Status>,
-    ) -> Result<Built<T>, Status> {
+    ) -> Result<Budgeted<T>, Status> {
         let cost = self.scan(deadline, || cost(&image)).await?;
-        // One range always passes, because a version takes over three times `ROW_BYTES` of the quota.
+        // A single range is never too large, because each stored version counts over `3 * ROW_BYTES` in
+        // `kv_bytes`.
         let row_bytes = cost.rows.saturating_mul(ROW_BYTES);
         if row_bytes > RESPONSE_BUDGET_BYTES_MIN && row_bytes as u64 > image.kv_bytes() / 3 {
             return Err(too_large());
         }
         let reservation = self.budget.reserve(row_bytes + cost.bytes, deadline).await?;
-        // The image is dropped there too: the last holder of an old one frees all that has changed since.
+        // Drop the image in the scan too: dropping an old view of the state can free much memory, which is
+        // slow.
         let result = self.scan(deadline, move || read(&image)).await??;
-        Ok(Built { result, reservation })
+        Ok(Budgeted { result, reservation })
     }
 
     async fn scan<T>(&self, deadline: Instant, work: impl FnOnce() -> T) -> Result<T, Status> {
@@ -110,7 +113,7 @@ impl Responder {
     /// `encoded` one.
     pub(crate) async fn respond<T: Rows, M: Default>(
         &self,
-        Built { result, reservation }: Built<T>,
+        Budgeted { result, reservation }: Budgeted<T>,
         deadline: Instant,
         whole: impl FnOnce(T) -> Option<M>,
         encoded: impl FnOnce(T) -> Option<Encoded>,
@@ -135,10 +138,9 @@ impl Responder {
         Ok(response)
     }
 
-    /// The messages of `RangeStream`.
     pub(crate) async fn stream(
         &self,
-        Built { result, reservation }: Built<KvRangeResult>,
+        Budgeted { result, reservation }: Budgeted<KvRangeResult>,
         header: ResponseHeader,
         deadline: Instant,
     ) -> Result<Delivery<RangeStreamResponse>, Status> {
@@ -158,8 +160,8 @@ fn too_large() -> Status {
     Status::resource_exhausted("etcdserver: response is too large; read fewer keys in each request")
 }
 
-/// The rows of a write's response cannot be sent. Clients do not retry this code, so the write is not
-/// repeated.
+/// The error for an applied write whose response cannot be sent. Clients do not retry this code, so the write
+/// is not repeated.
 pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> Status {
     let cause = cause.message().trim_start_matches("etcdserver: ");
     Status::unknown(format!(
@@ -167,8 +169,8 @@ pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> St
     ))
 }
 
-/// The real body of a response. tonic encodes a unary response in one piece, so this goes past it as an
-/// extension.
+/// The real body of a response. tonic encodes a unary response in one piece, so the body bypasses tonic as a
+/// response extension.
 #[derive(Clone)]
 struct Chunks(Arc<Mutex<Option<Delivery<Bytes>>>>);
 
@@ -181,7 +183,6 @@ pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<
     }
 }
 
-/// A result that holds rows.
 pub(crate) trait Rows {
     /// Returns how much of `bytes` remains after the rows, or `None` as soon as they exceed it.
     fn fit_into(&self, bytes: usize) -> Option<usize>;

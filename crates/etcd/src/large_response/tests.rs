@@ -22,7 +22,7 @@ use crate::testing::{TestReplica, bytes, delete_request, get_request, op, put_co
 /// Enough values of 1 MB to take the whole budget.
 const LARGE_VALUES: usize = RESPONSE_BUDGET_BYTES_MIN / 1_000_000 + 2;
 
-/// Keys from "k0" on.
+/// A service with `keys` keys named "k0", "k1" and so on, each with a value of `value_bytes`.
 fn service(keys: usize, value_bytes: usize) -> Kv<TestReplica> {
     let (replica, value) = (TestReplica::new(), "v".repeat(value_bytes));
     replica.apply_all((0..keys).map(|number| put_command(&format!("k{number}"), &value)));
@@ -32,7 +32,7 @@ fn service(keys: usize, value_bytes: usize) -> Kv<TestReplica> {
     }
 }
 
-fn all() -> RangeRequest {
+fn all_keys() -> RangeRequest {
     RangeRequest {
         range_end: bytes("l"),
         ..get_request("k")
@@ -45,7 +45,7 @@ fn delivery<M>(response: &Response<M>) -> Delivery<Bytes> {
 }
 
 async fn list(kv: &Kv<TestReplica>) -> Result<Delivery<Bytes>, Status> {
-    Ok(delivery(&kv.range(Request::new(all())).await?))
+    Ok(delivery(&kv.range(Request::new(all_keys())).await?))
 }
 
 async fn receive<M: Message + Default>(mut delivery: Delivery<Bytes>) -> Result<M, Status> {
@@ -81,20 +81,20 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
         kv.put(Request::new(large.clone())).await.unwrap();
     }
     let ranges = [
-        all(),
+        all_keys(),
         get_request("k7"),
         RangeRequest {
             keys_only: true,
-            ..all()
+            ..all_keys()
         },
         RangeRequest {
             revision: 1_500,
-            ..all()
+            ..all_keys()
         },
         RangeRequest {
             limit: 1_500,
             sort_order: 2,
-            ..all()
+            ..all_keys()
         },
     ];
     for range in &ranges {
@@ -110,11 +110,11 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
         assert!(
             messages
                 .iter()
-                .all(|part| (part.header, part.count, part.more) == (None, 0, false))
+                .all(|message| (message.header, message.count, message.more) == (None, 0, false))
         );
         merged
             .kvs
-            .splice(..0, messages.into_iter().flat_map(|part| part.kvs));
+            .splice(..0, messages.into_iter().flat_map(|message| message.kvs));
         assert!(merged == whole.range(request()).await.unwrap().into_inner());
     }
     let put = || Request::new(large.clone());
@@ -162,7 +162,7 @@ async fn large_responses_queue_without_delaying_smaller_ones() {
         assert!(get.is_some_and(|get| get.is_ok()), "{key}");
     }
 
-    let mut short_timeout = Request::new(all());
+    let mut short_timeout = Request::new(all_keys());
     short_timeout.set_timeout(Duration::from_secs(1));
     let status = kv.range(short_timeout).await.unwrap_err();
     assert_eq!(
@@ -210,10 +210,10 @@ async fn a_client_may_pause_up_to_the_idle_limit_if_no_response_waits() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_reads_too_many_rows_gets_a_clear_error() {
+async fn a_transaction_that_reads_too_many_keys_gets_a_clear_error() {
     let kv = service(SHORT_READ_KEYS + 100, 1);
     let mut request = TxnRequest {
-        success: vec![op(Op::RequestRange(all())); 127],
+        success: vec![op(Op::RequestRange(all_keys())); 127],
         ..TxnRequest::default()
     };
     let status = kv.txn(Request::new(request.clone())).await.unwrap_err();
@@ -230,22 +230,22 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
     let kv = service(SHORT_READ_KEYS + 1, 1);
     let scans = &kv.responder.scans;
     let _all = scans.try_acquire_many(scans.available_permits() as u32).unwrap();
-    let few = || RangeRequest {
+    let few_keys = || RangeRequest {
         range_end: bytes("k:"),
         ..get_request("k9")
     };
     let cases = [
-        (all(), true),
+        (all_keys(), true),
         (
             RangeRequest {
                 count_only: true,
-                ..all()
+                ..all_keys()
             },
             true,
         ),
-        (RangeRequest { revision: 2, ..all() }, true),
-        (few(), false),
-        (RangeRequest { revision: 2, ..few() }, false),
+        (RangeRequest { revision: 2, ..all_keys() }, true),
+        (few_keys(), false),
+        (RangeRequest { revision: 2, ..few_keys() }, false),
     ];
     for (range, waits) in cases {
         let read = kv.range(Request::new(range.clone())).now_or_never();
@@ -262,7 +262,7 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
     }
 }
 
-/// Each scan lasts until a renewal has run, which it only can if the scan has left the runtime's one thread.
+/// Each scan lasts until a renewal has run, which is possible only if the scan does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lease_is_renewed_during_a_scan() {
     let kv = service(0, 0);

@@ -3,8 +3,9 @@
 //! A lease is bound to a connection once a keepalive stream that renewed it has been open for a second, so a
 //! one-off renewal binds nothing. The lease stays bound for [`CLOSE_WINDOW`] after the client closes that
 //! stream, because an exiting program closes its streams just before its connection. If the server ends the
-//! stream, the binding is removed at once, because the client will move to another replica. A lease is not
-//! orphaned while an open stream on another connection to this replica renews it. [`super::bursts`] and
+//! stream, the binding is removed at once, because the client will move to another replica. When a connection
+//! ends, its bound leases are orphaned, and may be revoked early. A lease is not orphaned while an open
+//! stream on another connection to this replica renews it. [`super::bursts`] and
 //! [`super::outbox`] handle a broken connection.
 //!
 //! Times are durations since an arbitrary start, so this module needs no clock.
@@ -75,7 +76,6 @@ impl Bindings {
         true
     }
 
-    /// Records a later renewal.
     pub(super) fn renewed(&mut self, connection: u64, lease: i64, now: Duration) {
         if let Some(binding) = self.by_connection.get_mut(&(connection, lease)) {
             binding.renewed = now;
@@ -135,7 +135,6 @@ impl Bindings {
         had_bound_leases.then_some(orphans)
     }
 
-    /// The number of connections with bound leases.
     pub(super) fn bound_connections(&self) -> usize {
         self.bound_connections.len()
     }
@@ -190,9 +189,8 @@ mod tests {
 
     const RETENTION: Duration = Duration::from_secs(16);
 
-    /// Seconds since the start.
-    fn s(s: u64) -> Duration {
-        Duration::from_secs(s)
+    fn secs(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
     }
 
     enum Step {
@@ -205,13 +203,13 @@ mod tests {
     }
     use Step::{Begin, Bind, ClientCloses, ServerCloses};
 
-    fn after(steps: &[Step]) -> Bindings {
+    fn bindings_after(steps: &[Step]) -> Bindings {
         let mut bindings = Bindings::new(RETENTION);
         for step in steps {
             match *step {
-                Begin(connection, lease) => assert!(bindings.begin(connection, lease, s(1))),
+                Begin(connection, lease) => assert!(bindings.begin(connection, lease, secs(1))),
                 Bind(connection, lease) => bindings.bind(connection, lease),
-                ClientCloses(connection, lease, at) => bindings.close_by_client(connection, lease, s(at)),
+                ClientCloses(connection, lease, at) => bindings.close_by_client(connection, lease, secs(at)),
                 ServerCloses(connection, lease) => bindings.close_by_server(connection, lease),
             }
         }
@@ -224,7 +222,7 @@ mod tests {
             ("no renewals", &[], 5, None),
             ("a short stream", &[Begin(1, 7)], 5, None),
             ("renewed once", &[Begin(1, 7), ClientCloses(1, 7, 1)], 1, None),
-            ("a stream", &[Begin(1, 7), Bind(1, 7)], 5, Some(&[7])),
+            ("a bound lease", &[Begin(1, 7), Bind(1, 7)], 5, Some(&[7])),
             (
                 "two leases",
                 &[Begin(1, 7), Begin(1, 8), Bind(1, 7), Bind(1, 8)],
@@ -232,19 +230,19 @@ mod tests {
                 Some(&[7, 8]),
             ),
             (
-                "one of them just renewed",
+                "a second lease that is not bound yet",
                 &[Begin(1, 7), Bind(1, 7), Begin(1, 8)],
                 5,
                 Some(&[7]),
             ),
             (
-                "closed just before",
+                "the stream closed within the close window",
                 &[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 5)],
                 7,
                 Some(&[7]),
             ),
             (
-                "closed longer ago",
+                "the stream closed before the close window",
                 &[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 5)],
                 8,
                 Some(&[]),
@@ -256,7 +254,7 @@ mod tests {
                 Some(&[7]),
             ),
             (
-                "opened again",
+                "the stream was reopened",
                 &[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 1), Begin(1, 7)],
                 9,
                 Some(&[7]),
@@ -282,9 +280,9 @@ mod tests {
             ("bound to another connection", &[Begin(2, 7), Bind(2, 7)], 5, None),
         ];
         for (name, steps, at, want) in cases {
-            let mut bindings = after(steps);
+            let mut bindings = bindings_after(steps);
             let bound_connections = bindings.bound_connections();
-            let ended = bindings.end(1, s(*at));
+            let ended = bindings.end(1, secs(*at));
             assert_eq!(ended.as_deref(), *want, "{name}");
             assert_eq!(
                 bound_connections - bindings.bound_connections(),
@@ -301,32 +299,32 @@ mod tests {
 
     #[test]
     fn a_closed_binding_is_kept_for_the_retention_period() {
-        let mut bindings = after(&[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 2), Begin(1, 8)]);
-        bindings.renewed(1, 8, s(9));
-        bindings.sweep(s(2) + RETENTION);
+        let mut bindings = bindings_after(&[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 2), Begin(1, 8)]);
+        bindings.renewed(1, 8, secs(9));
+        bindings.sweep(secs(2) + RETENTION);
         assert_eq!(
             bindings.last_renewals().collect::<Vec<_>>(),
-            [(1, 7, s(1)), (1, 8, s(9))]
+            [(1, 7, secs(1)), (1, 8, secs(9))]
         );
-        bindings.sweep(s(3) + RETENTION);
-        assert_eq!(bindings.last_renewals().collect::<Vec<_>>(), [(1, 8, s(9))]);
+        bindings.sweep(secs(3) + RETENTION);
+        assert_eq!(bindings.last_renewals().collect::<Vec<_>>(), [(1, 8, secs(9))]);
         assert_eq!(bindings.bound_connections(), 0);
 
-        let mut again = after(&[Begin(1, 7), ClientCloses(1, 7, 2), Begin(1, 7)]);
-        again.sweep(s(100));
-        assert_eq!(again.last_renewals().count(), 1, "it was opened again");
+        let mut again = bindings_after(&[Begin(1, 7), ClientCloses(1, 7, 2), Begin(1, 7)]);
+        again.sweep(secs(100));
+        assert_eq!(again.last_renewals().count(), 1, "a reopened stream keeps its binding");
     }
 
     #[test]
     fn a_full_table_accepts_no_new_bindings() {
         let mut bindings = Bindings::new(RETENTION);
         let max = i64::try_from(LEASES_BOUND_MAX).unwrap();
-        assert!((0..max).all(|lease| bindings.begin(1, lease, s(1))));
-        assert!(!bindings.begin(1, max, s(1)));
+        assert!((0..max).all(|lease| bindings.begin(1, lease, secs(1))));
+        assert!(!bindings.begin(1, max, secs(1)));
         bindings.bind(1, max);
-        bindings.close_by_client(1, max, s(1));
+        bindings.close_by_client(1, max, secs(1));
         assert!(
-            bindings.begin(1, 0, s(1)),
+            bindings.begin(1, 0, secs(1)),
             "an existing binding needs no capacity"
         );
         assert_eq!(bindings.bound_connections(), 0);

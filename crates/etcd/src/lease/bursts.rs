@@ -3,10 +3,11 @@
 //! Connections that break within [`BURST_WINDOW`] of the first are evaluated together. They are a burst if
 //! they number at least [`BURST_MIN`], and more than half of this replica's connections with bound leases. A
 //! burst means that something between the clients and the replica failed, such as a proxy, a switch or a
-//! firewall, so none of its leases is orphaned. Broken and silent connections are evaluated separately.
+//! firewall, so none of its leases is revoked early. Closed connections and those that stopped responding to
+//! pings are evaluated separately.
 //!
 //! A burst that is spread thinly over several replicas is not detected. A proxy that carries many clients on
-//! one connection counts as one client, so the grace period should stay off behind it.
+//! one connection counts as one client, so early revocation (`orphan_grace`) should stay off behind it.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ pub(super) struct BrokenConnection {
     pub(super) connection: u64,
     pub(super) host: u64,
     pub(super) at: Duration,
-    /// The leases that it orphaned.
+    /// The leases that only this connection was renewing.
     pub(super) leases: Vec<i64>,
 }
 
@@ -68,15 +69,15 @@ mod tests {
     fn a_burst_is_at_least_four_connections_and_more_than_half() {
         // The connections at the start, the times at which some break, and the expected windows.
         let cases: &[(&str, usize, &[u64], &[(usize, bool)])] = &[
-            ("the only one", 1, &[0], &[(1, false)]),
-            ("all three", 3, &[0, 0, 0], &[(3, false)]),
-            ("all four", 4, &[0, 10, 20, 100], &[(4, true)]),
+            ("one of one connection breaks", 1, &[0], &[(1, false)]),
+            ("three of three", 3, &[0, 0, 0], &[(3, false)]),
+            ("four of four", 4, &[0, 10, 20, 100], &[(4, true)]),
             ("four of seven", 7, &[0, 0, 0, 0], &[(4, true)]),
             ("four of eight", 8, &[0, 0, 0, 0], &[(4, false)]),
             ("a hundred of a thousand", 1_000, &[0; 100], &[(100, false)]),
-            ("one after the other", 4, &[0, 101, 202, 303], &[(1, false); 4]),
+            ("each break in a separate window", 4, &[0, 101, 202, 303], &[(1, false); 4]),
             (
-                "three and then more",
+                "three breaks, then four in the next window",
                 10,
                 &[0, 50, 100, 150, 150, 150, 150],
                 &[(3, false), (4, true)],

@@ -62,7 +62,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 const FROZEN_AFTER: Duration = Duration::from_secs(3);
 /// The time that a replica needs after a freeze to notice the connections that closed meanwhile.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// The allowance for all delays in reporting a break.
+/// The upper bound on all delays in reporting a break.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Tracks the lease holders that are connected to this replica. Cheap to clone.
@@ -89,7 +89,7 @@ struct State {
     outbox: Outbox,
     last_sweep: Duration,
     last_poll: Duration,
-    /// Connections that ended before this may have ended through this replica's own fault.
+    /// Connections that ended before this time may have ended through this replica's own fault.
     unreliable_until: Duration,
 }
 
@@ -184,8 +184,8 @@ impl<R: ReplicaApi> HolderTracker<R> {
         }
     }
 
-    /// Queues reports for the breaks whose window has ended. Returns the number of leases that were spared
-    /// instead.
+    /// Queues reports for the breaks whose window has ended. Returns the number of leases that are spared:
+    /// not reported, because of a burst or this replica's own fault.
     fn evaluate_breaks(&self, state: &mut State, now: Duration) -> usize {
         let mut spared = 0;
         let waits = [Duration::ZERO, self.inner.silent_after];
@@ -285,7 +285,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
     /// Sends reports to the leader until shutdown.
     pub(super) async fn run(self, shutdown: CancellationToken) {
         let mut leadership = self.inner.replica.leadership();
-        let mut known = leader_term(&leadership.borrow());
+        let mut known_leader = leader_term(&leadership.borrow());
         let mut in_flight = FuturesUnordered::new();
         loop {
             let (due, next_poll) = self.poll(in_flight.len());
@@ -312,8 +312,8 @@ impl<R: ReplicaApi> HolderTracker<R> {
                         return;
                     }
                     let current = leader_term(&leadership.borrow_and_update());
-                    if current.is_some() && current != known {
-                        known = current;
+                    if current.is_some() && current != known_leader {
+                        known_leader = current;
                         self.resend_to_new_leader();
                     }
                 }
@@ -323,7 +323,6 @@ impl<R: ReplicaApi> HolderTracker<R> {
     }
 }
 
-/// The term and the leader's id, if a leader is known.
 fn leader_term(leadership: &Leadership) -> Option<(Term, NodeId)> {
     let leader = leadership.leader.as_ref()?;
     Some((leadership.term, leader.node))
@@ -363,14 +362,14 @@ impl<R: ReplicaApi> TrackedStream<R> {
     }
 
     pub(super) fn tick(&mut self) {
-        let open = self.opened.elapsed();
-        if !self.is_quiet_checked && open >= QUIET_PERIOD {
+        let open_for = self.opened.elapsed();
+        if !self.is_quiet_checked && open_for >= QUIET_PERIOD {
             self.is_quiet_checked = true;
             if !self.has_request.load(Ordering::Relaxed) {
                 self.report_reconnect();
             }
         }
-        if !self.is_bound && open >= BINDS_AFTER {
+        if !self.is_bound && open_for >= BINDS_AFTER {
             self.is_bound = true;
             let mut state = self.tracker.state();
             for lease in &self.leases {

@@ -48,21 +48,21 @@ impl Fixture {
     }
 
     /// Opens a stream that renews these leases and stays open, until the task is aborted.
-    fn keep_alive_on(&self, on: &ServedConnection, leases: &[i64]) -> JoinHandle<()> {
+    fn keep_alive_on(&self, served: &ServedConnection, leases: &[i64]) -> JoinHandle<()> {
         let requests: Vec<_> = leases
             .iter()
             .map(|id| Ok(LeaseKeepAliveRequest { id: *id }))
             .collect();
         let requests = stream::iter(requests).chain(stream::pending());
-        self.stream(on, requests)
+        self.stream(served, requests)
     }
 
     fn stream(
         &self,
-        on: &ServedConnection,
+        served: &ServedConnection,
         requests: impl stream::Stream<Item = Result<LeaseKeepAliveRequest, tonic::Status>> + Send + 'static,
     ) -> JoinHandle<()> {
-        let tracked = Some(self.tracker.opened(on.connection()));
+        let tracked = Some(self.tracker.opened(served.connection()));
         let renewer = Renewer {
             replica: self.replica.clone(),
             guard: Guard::new(),
@@ -81,7 +81,7 @@ impl Fixture {
     }
 }
 
-fn broke(leases: &[i64]) -> Vec<HolderEventKind> {
+fn disconnect_reports(leases: &[i64]) -> Vec<HolderEventKind> {
     leases
         .iter()
         .map(|lease| HolderEventKind::Disconnected(*lease))
@@ -97,11 +97,11 @@ async fn the_leases_of_a_broken_connection_are_reported() {
         ("silent", Ended::Silent, 1_001, Some(ms(10_000))),
         ("closed by the server", Ended::Closed, 1_001, None),
     ];
-    for (name, ended, open, want) in cases {
+    for (name, ended, open_ms, want) in cases {
         let fixture = Fixture::with_leases(&[7, 8, 9]);
         let served = ServedConnection::new(None);
         let stream = fixture.keep_alive_on(&served, &[7, 8]);
-        sleep(ms(open)).await;
+        sleep(ms(open_ms)).await;
         assert_eq!(fixture.reported(), [], "{name}");
         let at = Instant::now();
         let id = served.connection().id();
@@ -115,7 +115,7 @@ async fn the_leases_of_a_broken_connection_are_reported() {
         sleep(want - ms(2)).await;
         assert_eq!(fixture.reported(), [], "{name}");
         sleep(ms(4)).await;
-        assert_eq!(fixture.reported(), broke(&[7, 8]), "{name}");
+        assert_eq!(fixture.reported(), disconnect_reports(&[7, 8]), "{name}");
         let (reports, _) = fixture.replica.holder_events();
         assert!(reports.iter().all(|report| report.connection == id), "{name}");
         assert!(
@@ -139,7 +139,7 @@ async fn a_one_off_renewal_binds_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_closed_stream_stays_bound_only_if_its_connection_ends_soon_after() {
-    for (pause, want) in [(500, broke(&[7])), (3_000, Vec::new())] {
+    for (pause, want) in [(500, disconnect_reports(&[7])), (3_000, Vec::new())] {
         let fixture = Fixture::with_leases(&[7]);
         let served = ServedConnection::new(None);
         let stream = fixture.keep_alive_on(&served, &[7]);
@@ -167,7 +167,7 @@ async fn a_stream_that_the_server_ends_unbinds_its_leases() {
     sleep(ms(2_000)).await;
     fixture.replica.fail_without_leader();
     send_request().await.unwrap();
-    stream.await.expect("it ends with an error");
+    stream.await.expect("the stream ends with an error");
     fixture.replica.recover();
     served.ended(Ended::Broken);
     sleep(ms(500)).await;
@@ -186,18 +186,18 @@ async fn a_burst_of_broken_connections_is_not_reported() {
             .map(|(served, lease)| fixture.keep_alive_on(served, &[*lease]))
             .collect();
         sleep(ms(2_000)).await;
-        let mut left = Vec::new();
+        let mut still_open = Vec::new();
         for (number, served) in served.into_iter().enumerate() {
             if number < broken_count {
                 served.ended(Ended::Broken)
             } else {
-                left.push(served)
+                still_open.push(served)
             }
         }
         sleep(ms(500)).await;
         assert_eq!(fixture.reported().len(), want);
-        assert_eq!(fixture.replica.holder_events().1, broken_count - want, "spared");
-        drop((streams, left));
+        assert_eq!(fixture.replica.holder_events().1, broken_count - want, "leases left to their TTL");
+        drop((streams, still_open));
     }
 }
 
@@ -234,7 +234,7 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
     first.ended(Ended::Broken);
     stream.abort();
     sleep(ms(500)).await;
-    assert_eq!(fixture.reported(), broke(&[7]));
+    assert_eq!(fixture.reported(), disconnect_reports(&[7]));
     fixture.replica.set_has_leader(false);
     sleep(ms(10)).await;
     fixture.replica.start_next_term();
@@ -271,18 +271,18 @@ async fn a_stream_that_ends_for_a_lost_leader_is_not_a_broken_connection() {
 #[tokio::test(start_paused = true)]
 async fn breaks_that_a_replica_finds_after_a_freeze_are_not_reported() {
     let fixture = Fixture::with_leases(&[7, 8]);
-    let (left, crashed) = (ServedConnection::new(None), ServedConnection::new(None));
+    let (ended_in_freeze, crashed) = (ServedConnection::new(None), ServedConnection::new(None));
     let _streams = (
-        fixture.keep_alive_on(&left, &[7]),
+        fixture.keep_alive_on(&ended_in_freeze, &[7]),
         fixture.keep_alive_on(&crashed, &[8]),
     );
     sleep(ms(2_000)).await;
-    tokio::time::advance(ms(15_000)).await;
-    left.ended(Ended::Broken);
+    tokio::time::advance(ms(15_000)).await; // The replica is frozen for this long.
+    ended_in_freeze.ended(Ended::Broken);
     sleep(ms(3_000)).await;
     crashed.ended(Ended::Broken);
     sleep(ms(500)).await;
-    assert_eq!(fixture.reported(), broke(&[8]));
+    assert_eq!(fixture.reported(), disconnect_reports(&[8]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! A stream of keepalives.
+//! Serves one `LeaseKeepAlive` stream.
 //!
 //! Responses are in request order, but renewals run concurrently, so ten thousand leases on one stream are as
 //! fast as ten thousand clients. If a renewal times out, the stream ends with etcd's error, and the client
@@ -6,7 +6,7 @@
 //! control slows the client down.
 //!
 //! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::require_leader`]),
-//! even if it is idle. The Go client's ends sooner ([`crate::gate`]).
+//! even if it is idle. A stream of etcd's Go client ends sooner ([`crate::gate`]).
 //!
 //! With the lease policy, the stream also records which leases its connection renews ([`super::holders`]).
 
@@ -64,8 +64,8 @@ where
         }
         let renewer = Arc::clone(&renewer);
         async move {
-            let request = request.map_err(Failed::Client)?;
-            renewer.renew(connection, request).await.map_err(Failed::Server)
+            let request = request.map_err(EndedBy::Client)?;
+            renewer.renew(connection, request).await.map_err(EndedBy::Server)
         }
     });
     let responses = Box::pin(renewals.buffered(KEEPALIVES_IN_FLIGHT_MAX));
@@ -77,9 +77,9 @@ where
             tokio::select! {
                 biased;
                 response = responses.next() => break response?,
-                () = shutdown.cancelled() => break Err(Failed::Server(error::stopped())),
-                () = require_leader::lost(&mut leader_lost) => break Err(Failed::Server(error::no_leader())),
-                status = &mut rejection => break Err(Failed::Server(status)),
+                () = shutdown.cancelled() => break Err(EndedBy::Server(error::stopped())),
+                () = require_leader::lost(&mut leader_lost) => break Err(EndedBy::Server(error::no_leader())),
+                status = &mut rejection => break Err(EndedBy::Server(status)),
                 () = async { sleep_until(tick.unwrap_or_else(Instant::now)).await }, if tick.is_some() => {
                     if let Some(tracked) = &mut tracked {
                         tracked.tick();
@@ -89,7 +89,7 @@ where
         };
         match (&response, &mut tracked) {
             (Ok(renewed), Some(tracked)) if renewed.ttl > 0 => tracked.renewed(renewed.id),
-            (Err(Failed::Server(_)), tracked) => {
+            (Err(EndedBy::Server(_)), tracked) => {
                 if let Some(tracked) = tracked.take() {
                     tracked.close_by_server();
                 }
@@ -104,18 +104,17 @@ where
     }))
 }
 
-/// Why a stream ends.
-enum Failed {
+enum EndedBy {
     /// The renewal failed or was denied, or the server ends the stream.
     Server(Status),
     /// The client's request could not be read or decoded.
     Client(Status),
 }
 
-impl From<Failed> for Status {
-    fn from(failed: Failed) -> Self {
+impl From<EndedBy> for Status {
+    fn from(failed: EndedBy) -> Self {
         match failed {
-            Failed::Server(status) | Failed::Client(status) => status,
+            EndedBy::Server(status) | EndedBy::Client(status) => status,
         }
     }
 }
@@ -133,6 +132,7 @@ impl<R: ReplicaApi> Renewer<R> {
             ..
         } = self;
         let lease = request.id;
+        // A proxy renews this special lease id to ask the replica to end the stream.
         if credentials.end_marker == Some(lease) {
             return Err(error::stopped());
         }
@@ -140,7 +140,7 @@ impl<R: ReplicaApi> Renewer<R> {
         let need = KvRequirement::WriteLease(lease);
         let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
         required.await.map_err(error::denied)?;
-        // Before the renewal, as in etcd: the revision must not be later than a revoke that follows it.
+        // Read the revision before renewing, as etcd does, so that it predates any revoke after the renewal.
         let header = replica.header(replica.local_image()?.kv_revision());
         let time = replica.renew_lease(connection, lease, deadline).await;
         let time = time.map_err(error::unavailable)?;

@@ -1,7 +1,7 @@
 //! The `Lease` service.
 //!
 //! Any replica serves lease requests by asking the leader, which runs the lease timers (`quorate-replica`). A
-//! keepalive succeeds only after the leader's read barrier. As in etcd, `LeaseKeepAlive` and
+//! keepalive succeeds only after the leader has confirmed its leadership. As in etcd, `LeaseKeepAlive` and
 //! `LeaseTimeToLive` report a missing lease with a TTL of 0 or -1, not with an error. Extensions to etcd's
 //! behaviour are off unless the [`LeasePolicy`] enables them.
 

@@ -1,9 +1,9 @@
 //! Queues the reports about lease holders that this replica sends to the leader.
 //!
 //! A report is retried until a leader has received it, or [`UNSENT_MAX`] has passed. A new leader is sent the
-//! reports that may still matter: a break until its grace period is certainly over, a reconnect for as long
-//! as any replica may still report an earlier break, and any of these that was in flight during the leader
-//! change.
+//! reports that may still matter: a break (a broken connection) until the grace period before its lease is
+//! revoked is certainly over, a reconnect for as long as any replica may still report an earlier break, and
+//! any of these that was in flight during the leader change.
 //!
 //! Times are durations since an arbitrary start, so this module needs no clock.
 
@@ -96,12 +96,12 @@ impl Outbox {
         due.map(take).collect()
     }
 
-    /// Records whether a leader received the report.
     pub(super) fn record_result(&mut self, id: u64, is_delivered: bool, now: Duration) {
         let Some(item) = self.items.get_mut(&id) else {
             return;
         };
-        // A binding is reported only once, because the next leader is sent the bindings that exist by then.
+        // Drop a delivered `Renewed` report, which binds a lease to a connection: the next leader is sent the
+        // bindings that exist by then.
         let is_done = is_delivered && item.state == (SendState::InFlight { is_stale: false });
         if is_done && matches!(item.report.what, HolderEventKind::Renewed(_)) {
             self.items.remove(&id);
@@ -118,7 +118,8 @@ impl Outbox {
         };
     }
 
-    /// Marks the reports for resending to a new leader. Drops those of bindings, which the caller adds again.
+    /// Marks the reports for resending to a new leader. Drops the `Renewed` reports, which the caller adds
+    /// again.
     pub(super) fn on_leader_change(&mut self) {
         self.items
             .retain(|_, item| !matches!(item.report.what, HolderEventKind::Renewed(_)));
@@ -130,7 +131,6 @@ impl Outbox {
         }
     }
 
-    /// Withdraws all reports of broken connections.
     pub(super) fn withdraw_breaks(&mut self) {
         self.items
             .retain(|_, item| !matches!(item.report.what, HolderEventKind::Disconnected(_)));
@@ -154,7 +154,6 @@ impl Outbox {
         });
     }
 
-    /// When the next pending report is due.
     pub(super) fn next_due(&self) -> Option<Duration> {
         let pending = self
             .items
@@ -175,9 +174,9 @@ mod tests {
 
     const GRACE: Duration = Duration::from_secs(1);
     const RETENTION: Duration = Duration::from_secs(16);
-    const BROKE: HolderEventKind = HolderEventKind::Disconnected(7);
-    const KEPT: HolderEventKind = HolderEventKind::Renewed(7);
-    const BACK: HolderEventKind = HolderEventKind::Reconnected;
+    const DISCONNECTED: HolderEventKind = HolderEventKind::Disconnected(7);
+    const RENEWED: HolderEventKind = HolderEventKind::Renewed(7);
+    const RECONNECTED: HolderEventKind = HolderEventKind::Reconnected;
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
@@ -202,11 +201,11 @@ mod tests {
 
     #[test]
     fn a_report_is_sent_when_due_and_retried_until_delivered() {
-        let mut outbox = outbox(BROKE, 10_100);
+        let mut outbox = outbox(DISCONNECTED, 10_100);
         assert_eq!(outbox.next_due(), Some(ms(10_100)));
         assert_eq!(take(&mut outbox, 10_099), []);
         assert_eq!(take(&mut outbox, 10_100), [0]);
-        assert_eq!(take(&mut outbox, 10_100), [], "it is in flight");
+        assert_eq!(take(&mut outbox, 10_100), [], "the report is in flight");
         outbox.record_result(0, false, ms(10_200));
         assert_eq!(outbox.next_due(), Some(ms(10_200) + RETRY_AFTER));
         assert_eq!(take(&mut outbox, 10_300), [0]);
@@ -219,11 +218,11 @@ mod tests {
         // The report is delivered at 200 ms. Each case has the time of the leader change, and whether the
         // report is resent.
         let cases = [
-            ("a recent break", BROKE, 2_199, true),
-            ("a break past its grace period", BROKE, 2_200, false),
-            ("a recent reconnect", BACK, 16_099, true),
-            ("an old reconnect", BACK, 16_100, false),
-            ("a binding, which the caller adds again", KEPT, 200, false),
+            ("a recent break", DISCONNECTED, 2_199, true),
+            ("a break past its grace period", DISCONNECTED, 2_200, false),
+            ("a recent reconnect", RECONNECTED, 16_099, true),
+            ("an old reconnect", RECONNECTED, 16_100, false),
+            ("a binding, which the caller adds again", RENEWED, 200, false),
         ];
         for (name, what, change_ms, want) in cases {
             let mut outbox = outbox(what, 100);
@@ -237,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_report_in_flight_during_a_leader_change_is_resent() {
-        let mut outbox = outbox(BROKE, 100);
+        let mut outbox = outbox(DISCONNECTED, 100);
         assert_eq!(take(&mut outbox, 100), [0]);
         outbox.on_leader_change();
         assert_eq!(take(&mut outbox, 150), []);
@@ -249,7 +248,7 @@ mod tests {
 
     #[test]
     fn an_undelivered_report_expires() {
-        let mut outbox = outbox(BROKE, 10_000);
+        let mut outbox = outbox(DISCONNECTED, 10_000);
         outbox.sweep(ms(39_999));
         assert_eq!(outbox.len(), 1);
         outbox.sweep(ms(40_000));
@@ -260,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_full_outbox_drops_new_reports() {
-        let mut outbox = outbox(BROKE, 0);
+        let mut outbox = outbox(DISCONNECTED, 0);
         let report = outbox.take(ms(0), 1)[0].1;
         for _ in 1..HOLDER_EVENTS_MAX {
             assert!(outbox.put(report, ms(0)));

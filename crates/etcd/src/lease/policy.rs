@@ -129,19 +129,19 @@ mod tests {
             ("off", off, None),
             ("the shortest grace", grace(800), None),
             (
-                "too short",
+                "a grace period below the minimum",
                 grace(799),
                 Some(
                     "lease.orphan_grace: 799 ms is too short; set it to off, or to at least 800 ms, because etcd's Go client waits 500 ms",
                 ),
             ),
             (
-                "none at all",
+                "a grace period of zero",
                 grace(0),
                 Some("lease.orphan_grace: 0 ms is too short"),
             ),
             (
-                "too long",
+                "a grace period above the maximum",
                 grace(600_001),
                 Some("lease.orphan_grace: 600 s is too long"),
             ),
@@ -151,13 +151,13 @@ mod tests {
                 silent(999),
                 Some("lease.silent_after: 999 ms is out of range; use 1 s to 600 s"),
             ),
-            ("the shortest time to live", capped(2), None),
+            ("the lowest TTL cap", capped(2), None),
             (
-                "shorter than any",
+                "a TTL cap below the minimum TTL",
                 capped(1),
                 Some("lease.ttl_max_s: 1 is out of range; use 2 to"),
             ),
-            ("none", capped(0), Some("lease.ttl_max_s: 0 is out of range")),
+            ("a TTL cap of zero", capped(0), Some("lease.ttl_max_s: 0 is out of range")),
         ];
         for (name, policy, want) in cases {
             let message = policy.checked().err().map(|error| error.to_string());

@@ -37,7 +37,7 @@ async fn revoke(lease: &Lease<TestReplica>, id: i64) -> RpcResult<LeaseRevokeRes
     lease.lease_revoke(Request::new(LeaseRevokeRequest { id })).await
 }
 
-async fn time(lease: &Lease<TestReplica>, id: i64) -> LeaseTimeToLiveResponse {
+async fn time_to_live(lease: &Lease<TestReplica>, id: i64) -> LeaseTimeToLiveResponse {
     let request = LeaseTimeToLiveRequest { id, keys: true };
     let response = lease.lease_time_to_live(Request::new(request)).await;
     response.unwrap().into_inner()
@@ -57,14 +57,14 @@ async fn revoking_a_lease_deletes_its_keys() {
     assert_eq!((granted.id, granted.ttl), (7, 60));
     put(&kv, "b", 7).await;
     put(&kv, "a", 7).await;
-    let live = time(&lease, 7).await;
+    let live = time_to_live(&lease, 7).await;
     assert_eq!((live.ttl, live.granted_ttl), (59, 60));
     assert_eq!(live.keys, ["a", "b"]);
     let header = revoke(&lease, 7).await.unwrap().into_inner().header;
     assert_eq!(header.map(|header| header.revision), Some(4));
     let read = kv.range(Request::new(get_request("a"))).await.unwrap();
     assert_eq!(read.into_inner().count, 0);
-    let gone = time(&lease, 7).await;
+    let gone = time_to_live(&lease, 7).await;
     assert_eq!((gone.id, gone.ttl, gone.granted_ttl), (7, -1, 0));
     assert!(gone.keys.is_empty());
 }
@@ -83,7 +83,7 @@ async fn the_ttl_cap_is_applied_and_reported() {
         let granted = lease.lease_grant(Request::new(request)).await;
         let granted = granted.unwrap().into_inner();
         assert_eq!(granted.ttl, want, "{requested}");
-        let live = time(&lease, granted.id).await;
+        let live = time_to_live(&lease, granted.id).await;
         assert_eq!(live.granted_ttl, want, "{requested}");
     }
 }
@@ -182,11 +182,11 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         keep_alive::responses(renewer, requests, lease.shutdown.clone(), None)
     };
     lease.replica.set_has_leader(false);
-    let (mut idle, mut waiting, mut other) = (open(true, &[]), open(true, &[7]), open(false, &[7]));
-    for responses in [&mut idle, &mut waiting, &mut other] {
+    let (mut idle, mut waiting, mut no_header) = (open(true, &[]), open(true, &[7]), open(false, &[7]));
+    for responses in [&mut idle, &mut waiting, &mut no_header] {
         assert!(
             responses.next().now_or_never().is_none(),
-            "an election ends no stream"
+            "a stream survives a brief time without a leader"
         );
     }
 
@@ -199,9 +199,9 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         );
         assert!(responses.next().await.is_none());
     }
-    assert!(other.next().now_or_never().is_none());
+    assert!(no_header.next().now_or_never().is_none());
     lease.replica.set_has_leader(true);
-    assert_eq!(other.next().await.unwrap().unwrap().ttl, 60);
+    assert_eq!(no_header.next().await.unwrap().unwrap().ttl, 60);
 }
 
 #[tokio::test]
@@ -241,12 +241,12 @@ async fn lease_requests_need_permission_for_the_attached_keys() {
         error_of(kv.put(request_as("one", put_with_lease("b", 8))).await),
         denied()
     );
-    let time =
+    let time_to_live =
         |user, id, keys| lease.lease_time_to_live(request_as(user, LeaseTimeToLiveRequest { id, keys }));
-    assert!(time("one", 7, true).await.is_ok());
-    assert!(time("one", 8, false).await.is_ok());
-    assert_eq!(error_of(time("one", 8, true).await), denied());
-    assert!(time("", 8, false).await.is_err());
+    assert!(time_to_live("one", 7, true).await.is_ok());
+    assert!(time_to_live("one", 8, false).await.is_ok());
+    assert_eq!(error_of(time_to_live("one", 8, true).await), denied());
+    assert!(time_to_live("", 8, false).await.is_err());
     let list = |user| lease.lease_leases(request_as(user, LeaseLeasesRequest {}));
     assert_eq!(error_of(list("one").await), denied());
     assert!(list("root").await.is_ok());

@@ -1,4 +1,4 @@
-//! The membership and leadership of an in-memory replica.
+//! Implements `AdminApi` (membership, leadership and snapshots) for the in-memory test replica.
 
 use bytes::Bytes;
 use quorate_replica::{MemberChange, MemberError, TransferError, Unavailable};
@@ -32,8 +32,7 @@ pub(super) struct State {
     change_error: Option<MemberError>,
     /// The node that becomes leader instead of a transfer's target.
     transfer_winner: Option<NodeId>,
-    /// The chunks of a snapshot.
-    file: Vec<Bytes>,
+    snapshot_chunks: Vec<Bytes>,
 }
 
 impl Default for State {
@@ -44,7 +43,7 @@ impl Default for State {
             leader: Some(NodeId(2)),
             change_error: None,
             transfer_winner: None,
-            file: ["piece", "by", "piece"].map(Bytes::from).into(),
+            snapshot_chunks: ["piece", "by", "piece"].map(Bytes::from).into(),
         }
     }
 }
@@ -69,7 +68,7 @@ impl AdminApi for TestReplica {
     }
 
     async fn change_members(&self, change: MemberChange, _: Instant) -> Result<Membership, MemberError> {
-        assert!(change.force, "etcd's clients change one at a time");
+        assert!(change.force, "etcd's changes must be forced, to allow an even number of voters");
         self.with(|inner| {
             let cluster = &mut inner.cluster;
             if let Some(error) = &cluster.change_error {
@@ -115,8 +114,8 @@ impl AdminApi for TestReplica {
 
     async fn snapshot(&self, _: Instant) -> Result<SnapshotFile, Unavailable> {
         self.with_available(|inner| SnapshotFile {
-            bytes: inner.cluster.file.iter().map(|chunk| chunk.len() as u64).sum(),
-            chunks: Box::new(inner.cluster.file.clone().into_iter()),
+            bytes: inner.cluster.snapshot_chunks.iter().map(|chunk| chunk.len() as u64).sum(),
+            chunks: Box::new(inner.cluster.snapshot_chunks.clone().into_iter()),
         })
     }
 }

@@ -60,11 +60,11 @@ fn why_not_loaded(
         }
     };
     let mut sentences = vec![stage];
-    sentences.extend(served(context, &segment, replica));
+    sentences.extend(who_serves(context, &segment, replica));
     sentences
 }
 
-/// Names the data node that must flush an open segment.
+/// Names the data node that must flush a sealed or flushing segment.
 fn flushing_node(context: &Context<'_>, segment: &Segment) -> String {
     let (collection, shard) = (segment.collection, segment.shard);
     let work_state = context.image.work_state(Work::DataChannel { collection, shard });
@@ -76,11 +76,11 @@ fn flushing_node(context: &Context<'_>, segment: &Segment) -> String {
 }
 
 /// Explains which node serves a segment that is not assigned to a query node, or why none does.
-fn served(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<String> {
+fn who_serves(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<String> {
     let (collection, shard) = (segment.collection, segment.shard);
-    let unserved = |what: &str, how: &str| {
+    let unserved = |object: &str, command: &str| {
         vec![format!(
-            "It is not served because its {what} is not loaded; run `quorate {how}` to load it."
+            "It is not served because its {object} is not loaded; run `quorate {command}` to load it."
         )]
     };
     let Some(load) = context.image.load(collection) else {
@@ -90,8 +90,8 @@ fn served(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> 
         return unserved("partition", "load --partition");
     }
     if !segment.state.is_open() {
-        let soon = "Its collection or partition was just loaded, and the segment has not been scheduled yet.";
-        return vec![soon.to_owned()];
+        let sentence = "Its collection or partition was just loaded, and the segment has not been scheduled yet.";
+        return vec![sentence.to_owned()];
     }
     let shard = Work::QueryChannel {
         collection,
@@ -106,18 +106,18 @@ fn served(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> 
 
 /// Names the shard leader, which serves a segment's rows because it received them through the channel.
 fn shard_leader_sentence(context: &Context<'_>, shard: Work) -> String {
-    let (collection, replica, number) = shard.parts();
+    let (collection, replica, shard_index) = shard.parts();
     let load = context.image.load(collection);
     let leaders = load.map_or_else(Vec::new, |load| context.image.shard_leaders(&load));
     let shard_leader = leaders
         .into_iter()
-        .find(|leader| leader.replica.0 == replica && u64::from(leader.shard) == number);
+        .find(|leader| leader.replica.0 == replica && u64::from(leader.shard) == shard_index);
     match shard_leader.map(|leader| leader.node.worker) {
         Some(worker) => format!(
             "Meanwhile its shard leader, {} {}, serves its rows.",
             worker.kind, worker.name
         ),
-        None => format!("Meanwhile its rows are not served, because shard {number} has no leader yet."),
+        None => format!("Meanwhile its rows are not served, because shard {shard_index} has no leader yet."),
     }
 }
 
@@ -137,8 +137,8 @@ pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
             "The segment was compacted, and is served until all its replacements are loaded.".to_owned(),
         );
     }
-    let seen = context.image.shard_segment(shard, segment);
-    match seen.map(|seen| seen.location) {
+    let routed = context.image.shard_segment(shard, segment);
+    match routed.map(|routed| routed.location) {
         Some(SegmentLocation::Leader) => Some(shard_leader_sentence(context, shard)),
         Some(SegmentLocation::Unavailable) => Some("Meanwhile searches miss its rows.".to_owned()),
         Some(SegmentLocation::Growing | SegmentLocation::Node(_)) => None,

@@ -114,14 +114,14 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
         };
     };
     let (state, mut sentences) = match work_state.holder {
-        _ if work_state.retired => (AssignmentState::Retiring, leaving(context, &work_state)),
-        None => free(context, work, &work_state),
+        _ if work_state.retired => (AssignmentState::Retiring, explain_retiring(context, &work_state)),
+        None => explain_unassigned(context, work, &work_state),
         Some(holder) => match work_state.next.filter(|_| context.pool.find(holder).is_some()) {
             Some(next) => (
                 AssignmentState::Moving,
-                moving(context, work, &work_state, (holder, next)),
+                explain_moving(context, work, &work_state, (holder, next)),
             ),
-            None => assigned(context, work, &work_state, holder),
+            None => explain_assigned(context, work, &work_state, holder),
         },
     };
     if !work_state.retired
@@ -144,7 +144,7 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
     }
 }
 
-fn leaving(context: &Context<'_>, work_state: &WorkState) -> Vec<String> {
+fn explain_retiring(context: &Context<'_>, work_state: &WorkState) -> Vec<String> {
     let workers = [work_state.holder, work_state.next, work_state.former];
     let names: Vec<_> = workers
         .into_iter()
@@ -158,9 +158,9 @@ fn leaving(context: &Context<'_>, work_state: &WorkState) -> Vec<String> {
     )]
 }
 
-fn free(context: &mut Context<'_>, work: Work, work_state: &WorkState) -> (AssignmentState, Vec<String>) {
+fn explain_unassigned(context: &mut Context<'_>, work: Work, work_state: &WorkState) -> (AssignmentState, Vec<String>) {
     // A segment's rows may still be served, by its shard leader.
-    let unheld = match work.kind() {
+    let no_holder = match work.kind() {
         WorkKind::QuerySegment => "No query node has loaded the segment",
         WorkKind::DataChannel | WorkKind::QueryChannel | WorkKind::IndexTask => {
             "No worker holds this assignment"
@@ -168,7 +168,7 @@ fn free(context: &mut Context<'_>, work: Work, work_state: &WorkState) -> (Assig
     };
     if work_state.free_at > context.now {
         let left_ms = work_state.free_at.0 - context.now.0;
-        let sentence = format!("{unheld}; it will be retried in {}.", seconds(left_ms));
+        let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
         return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
     let next = match context.choose(work, work_state.failures) {
@@ -178,7 +178,7 @@ fn free(context: &mut Context<'_>, work: Work, work_state: &WorkState) -> (Assig
         ),
         None => no_eligible_worker(&obstacles(context, work, None), work.kind().worker()),
     };
-    (AssignmentState::Unassigned, vec![format!("{unheld}."), next])
+    (AssignmentState::Unassigned, vec![format!("{no_holder}."), next])
 }
 
 /// Explains why each worker of the right kind, other than `except`, cannot take an assignment.
@@ -194,7 +194,7 @@ fn obstacles(context: &mut Context<'_>, work: Work, except: Option<WorkerId>) ->
     ineligible.collect()
 }
 
-fn moving(
+fn explain_moving(
     context: &Context<'_>,
     work: Work,
     work_state: &WorkState,
@@ -220,7 +220,7 @@ fn moving(
     vec![format!("The assignment is moving from {from} to {to}."), how, why]
 }
 
-fn assigned(
+fn explain_assigned(
     context: &mut Context<'_>,
     work: Work,
     work_state: &WorkState,
@@ -237,7 +237,7 @@ fn assigned(
     let assignment = context.image.assignment(holder, work);
     let is_held = assignment.is_some_and(|assignment| assignment.is_held(epoch));
     let how = match assignment {
-        Some(assignment) => held(&worker, assignment, epoch),
+        Some(assignment) => confirmation_sentence(&worker, assignment, epoch),
         None => format!("It is assigned to {worker}."),
     };
     let mut sentences = vec![how];
@@ -254,7 +254,7 @@ fn assigned(
     (state, sentences)
 }
 
-fn held(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
+fn confirmation_sentence(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
     if assignment.is_held(epoch) {
         format!("{worker} holds it.")
     } else if assignment.held_epoch == Epoch(0) {
@@ -290,7 +290,7 @@ fn why_it_stays(context: &mut Context<'_>, work: Work, work_state: &WorkState, i
             )
         }
         _ if work_state.stays_until > context.now => {
-            phrases::moved_here(work_state.stays_until.0 - context.now.0)
+            phrases::pinned_by_manual_move(work_state.stays_until.0 - context.now.0)
         }
         Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
         Some(to) if is_worth_moving(context, work, index, to, work_state.weight) => {

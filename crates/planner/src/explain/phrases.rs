@@ -5,7 +5,7 @@ use quorate_coordinator::{WorkState, WorkerId, WorkerKind};
 use crate::context::Context;
 use crate::selection::Obstacle;
 
-const NAMED_MAX: usize = 3;
+const NAMES_LISTED_MAX: usize = 3;
 
 /// A worker's kind and name, or its id if it is gone.
 pub(super) fn name(context: &Context<'_>, id: WorkerId) -> String {
@@ -18,7 +18,7 @@ pub(super) fn name(context: &Context<'_>, id: WorkerId) -> String {
     }
 }
 
-/// `a data node`, `an index node`.
+/// A worker kind with its article, such as `a data node` or `an index node`.
 pub(super) fn with_article(kind: WorkerKind) -> String {
     let article = if kind == WorkerKind::IndexNode { "an" } else { "a" };
     format!("{article} {kind}")
@@ -30,13 +30,13 @@ pub(super) fn capitalize(sentence: &str) -> String {
     first.into_iter().chain(rest).collect()
 }
 
-/// `a`, `a and b`, `a, b and 7 others`.
+/// Joins names as `a`, `a and b` or `a, b and 7 others`.
 pub(super) fn list(names: &[String]) -> String {
     match names {
         [] => "no worker".to_owned(),
         [one] => one.clone(),
-        _ if names.len() > NAMED_MAX => {
-            let shown = NAMED_MAX - 1;
+        _ if names.len() > NAMES_LISTED_MAX => {
+            let shown = NAMES_LISTED_MAX - 1;
             format!("{} and {} others", names[..shown].join(", "), names.len() - shown)
         }
         [first @ .., last] => format!("{} and {last}", first.join(", ")),
@@ -49,7 +49,7 @@ pub(super) fn seconds(ms: u64) -> String {
 }
 
 /// Explains why the balancer leaves an assignment alone for another `ms`.
-pub(super) fn moved_here(ms: u64) -> String {
+pub(super) fn pinned_by_manual_move(ms: u64) -> String {
     let minutes = ms.div_ceil(60_000);
     format!("It stays there for another {minutes} min because it was moved there manually.")
 }
@@ -75,7 +75,7 @@ pub(super) fn no_eligible_worker(obstacles: &[(Obstacle, String)], kind: WorkerK
     let reason = |obstacle: &Obstacle| {
         let affected = obstacles.iter().filter(|(other, _)| other == obstacle);
         let names: Vec<_> = affected.map(|(_, name)| name.clone()).collect();
-        because(*obstacle, &list(&names), names.len() == 1)
+        obstacle_clause(*obstacle, &list(&names), names.len() == 1)
     };
     let reasons: Vec<_> = kinds.iter().map(reason).collect();
     format!(
@@ -86,11 +86,11 @@ pub(super) fn no_eligible_worker(obstacles: &[(Obstacle, String)], kind: WorkerK
 
 /// Describes one worker's obstacle as a sentence.
 pub(super) fn because_of(obstacle: Obstacle, name: &str) -> String {
-    format!("{}.", because(obstacle, name, true))
+    format!("{}.", obstacle_clause(obstacle, name, true))
 }
 
-fn because(obstacle: Obstacle, names: &str, is_one: bool) -> String {
-    let (is, has, serves) = if is_one {
+fn obstacle_clause(obstacle: Obstacle, names: &str, is_singular: bool) -> String {
+    let (is, has, serves) = if is_singular {
         ("is", "has", "serves")
     } else {
         ("are", "have", "serve")

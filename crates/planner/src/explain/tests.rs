@@ -1,4 +1,4 @@
-//! Explanations of channels.
+//! Tests of the planner's explanations of channel assignments. `World` is a test cluster with a planner.
 
 mod segments;
 
@@ -22,7 +22,7 @@ fn world(workers: &[&str], replicas: u32) -> (World, Work, Vec<Work>) {
     let mut query_channels = Vec::new();
     if replicas > 0 {
         world.load("a", replicas, &[]);
-        let load = world.image().load(collection).expect("it is loaded");
+        let load = world.image().load(collection).expect("the collection is loaded");
         let channel = |replica: quorate_coordinator::QueryReplica| Work::QueryChannel {
             collection,
             replica: replica.id,
@@ -93,11 +93,11 @@ fn a_replica_without_an_eligible_worker_is_explained() {
     let (mut world, _, query_channels) = world(&["q1"], 2);
     world.settle();
     let waiting = query_channels.iter().find(|work| world.holder(**work).is_none());
-    let waiting = *waiting.expect("one worker cannot serve both");
+    let waiting = *waiting.expect("one worker cannot serve both replicas");
     let serving = query_channels
         .iter()
         .find(|work| **work != waiting)
-        .expect("the other one");
+        .expect("the second replica has a channel");
     let (_, replica, _) = serving.parts();
     assert_eq!(
         explanation(&world, waiting),

@@ -1,4 +1,4 @@
-//! Explanations of segments and their indexes.
+//! Tests of the planner's explanations of query segments and index tasks.
 
 use quorate_coordinator::{
     AllocId, Binlog, BinlogKind, CollectionId, CompactedSegment, CompleteCompaction, CreatePartition,
@@ -9,7 +9,7 @@ use super::*;
 
 fn collection(world: &World) -> CollectionId {
     let described = world.image().describe_collection("", "a");
-    described.expect("it is there").id
+    described.expect("the collection exists").id
 }
 
 /// The explanation of a segment in the first replica, or in replica 0 if its collection is not loaded.
@@ -17,12 +17,12 @@ fn segment_explanation(world: &World, segment: SegmentId) -> String {
     let collection = collection(world);
     let load = world.image().load(collection);
     let replica = load.map_or(QueryReplicaId(0), |load| load.replicas[0].id);
-    let copy = Work::QuerySegment {
+    let work = Work::QuerySegment {
         collection,
         replica,
         segment,
     };
-    explanation(world, copy)
+    explanation(world, work)
 }
 
 fn release(world: &mut World, partitions: &[&str]) {
@@ -41,7 +41,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
     let segment = world.grow(collection);
     let growing = "Absent: The segment is growing; it is flushed when it is full or old, or by \
          `quorate segment flush`.";
-    let led =
+    let leader =
         "Query nodes load it after the flush. Meanwhile its shard leader, query node q1, serves its rows.";
     let stays = "It stays there: no eligible worker has a load low enough to justify a move.";
     let mut check = |step: &dyn Fn(&mut World), want: &str| {
@@ -66,7 +66,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
         &|world| {
             world.settle();
         },
-        &format!("{growing} {led}"),
+        &format!("{growing} {leader}"),
     );
     check(
         &|world| {
@@ -87,11 +87,11 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
             world.load("a", 1, &[]);
             world.seal(collection, segment);
         },
-        &format!("Absent: The segment is sealed and is waiting for data node d1 to flush it. {led}"),
+        &format!("Absent: The segment is sealed and is waiting for data node d1 to flush it. {leader}"),
     );
     check(
         &|world| world.save(collection, segment, SegmentState::Flushing, 0),
-        &format!("Absent: The segment is being flushed and is waiting for data node d1 to finish. {led}"),
+        &format!("Absent: The segment is being flushed and is waiting for data node d1 to finish. {leader}"),
     );
     check(
         &|world| world.save(collection, segment, SegmentState::Flushed, 5_000),
@@ -158,7 +158,7 @@ fn the_input_and_output_of_a_compaction_are_explained() {
     let collection = collection(&world);
     let input = world.flush(collection, 5_000);
     world.settle();
-    let read = world.image().segment(collection, input).expect("it is there");
+    let input_segment = world.image().segment(collection, input).expect("the segment exists");
     world.apply(&Command::from(AllocId { count: 1 }));
     let output = SegmentId(world.image().last_id());
     let binlog = Binlog {
@@ -170,7 +170,7 @@ fn the_input_and_output_of_a_compaction_are_explained() {
     world.apply(&Command::from(DataCommand::CompleteCompaction(
         CompleteCompaction {
             collection,
-            inputs: vec![(input, read.version)],
+            inputs: vec![(input, input_segment.version)],
             outputs: vec![CompactedSegment {
                 id: output,
                 binlogs: vec![binlog],
@@ -194,13 +194,13 @@ fn the_input_and_output_of_a_compaction_are_explained() {
 fn an_abandoned_index_build_is_explained_with_its_error() {
     let (mut world, _, _) = world(&["d1", "i1"], 0);
     world.settle();
-    world.index();
+    world.create_index();
     let collection = collection(&world);
     let segment = world.flush(collection, 5_000);
     world.settle();
     let image = world.image();
-    let given = image.assignments(world.ids["i1"]).next();
-    let task = given.expect("it builds the index").work;
+    let assignment = image.assignments(world.ids["i1"]).next();
+    let task = assignment.expect("i1 has the index task").work;
     assert_eq!(
         explanation(&world, task),
         "Held: Index node i1 holds it. It stays there until the index is built."
