@@ -36,7 +36,7 @@ pub(crate) fn notify_data_node(txn: &mut Txn<'_>, segment: &Segment) {
         collection: segment.collection,
         shard: segment.shard,
     };
-    work::change(txn, channel, CHANNEL_WEIGHT);
+    work::bump_generation(txn, channel, CHANNEL_WEIGHT);
 }
 
 /// Seals the named segments, or all of the collection's if none is named.

@@ -245,7 +245,7 @@ pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment
     let segment = segment::get(txn, collection, segment);
     if let Some((load, segment)) = load::get(txn, collection).zip(segment) {
         for replica in &load.replicas {
-            work::change(
+            work::bump_generation(
                 txn,
                 work_of(collection, replica.id, segment.id),
                 weight(txn, &segment),
