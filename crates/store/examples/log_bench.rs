@@ -37,14 +37,14 @@ async fn main() {
             .unwrap(),
     );
     let bare = File::create(dir.path().join("bare")).unwrap();
-    let (mut next, mut figures) = (0, Vec::new());
+    let (mut next_index, mut figures) = (0, Vec::new());
     for _ in 0..REPETITIONS {
-        let bare_one = bare_loop(&bare, PAYLOAD_BYTES, SINGLES);
-        let one = singles(&store, &mut next).await;
+        let bare_single = bare_loop(&bare, PAYLOAD_BYTES, SINGLES);
+        let single = singles(&store, &mut next_index).await;
         let bare_64 = bare_loop(&bare, PAYLOAD_BYTES * 64, BATCHES);
-        let batches = batches(&store, &mut next).await;
-        let pipelined = pipelined(&store, &mut next).await;
-        figures.push([bare_one, one, bare_64, batches, pipelined]);
+        let batches = batches(&store, &mut next_index).await;
+        let pipelined = pipelined(&store, &mut next_index).await;
+        figures.push([bare_single, single, bare_64, batches, pipelined]);
     }
     let names = [
         ("bare write + fdatasync, 1 record", 1),
@@ -107,10 +107,10 @@ fn bare_loop(mut file: &File, bytes: usize, count: usize) -> Figures {
     figures(times, began.elapsed())
 }
 
-fn entries(next: &mut u64, count: u64) -> Vec<Entry> {
-    let first = *next;
-    *next += count;
-    (first..*next)
+fn entries(next_index: &mut u64, count: u64) -> Vec<Entry> {
+    let first = *next_index;
+    *next_index += count;
+    (first..*next_index)
         .map(|index| Entry {
             position: position(index),
             kind: EntryKind::Command,
@@ -133,19 +133,19 @@ async fn append(store: &Arc<dyn Store>, entries: Vec<Entry>) {
     receiver.await.unwrap().unwrap();
 }
 
-async fn singles(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
-    timed(store, next, 1, SINGLES).await
+async fn singles(store: &Arc<dyn Store>, next_index: &mut u64) -> Figures {
+    timed(store, next_index, 1, SINGLES).await
 }
 
-async fn batches(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
-    timed(store, next, BATCH, BATCHES).await
+async fn batches(store: &Arc<dyn Store>, next_index: &mut u64) -> Figures {
+    timed(store, next_index, BATCH, BATCHES).await
 }
 
-async fn timed(store: &Arc<dyn Store>, next: &mut u64, size: u64, count: usize) -> Figures {
+async fn timed(store: &Arc<dyn Store>, next_index: &mut u64, size: u64, count: usize) -> Figures {
     let mut times = Vec::with_capacity(count);
     let total = Instant::now();
     for _ in 0..count {
-        let entries = entries(next, size);
+        let entries = entries(next_index, size);
         let began = Instant::now();
         append(store, entries).await;
         times.push(began.elapsed());
@@ -154,7 +154,7 @@ async fn timed(store: &Arc<dyn Store>, next: &mut u64, size: u64, count: usize) 
 }
 
 /// Keeps 64 appends in flight, as a busy leader does. The store batches them.
-async fn pipelined(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
+async fn pipelined(store: &Arc<dyn Store>, next_index: &mut u64) -> Figures {
     let in_flight = Arc::new(Semaphore::new(64));
     let times = Arc::new(std::sync::Mutex::new(Vec::new()));
     let total = Instant::now();
@@ -166,7 +166,7 @@ async fn pipelined(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
             times.lock().unwrap().push(began.elapsed());
             drop(permit);
         };
-        store.append(entries(next, 1), Box::new(done));
+        store.append(entries(next_index, 1), Box::new(done));
     }
     drop(in_flight.acquire_many(64).await.unwrap());
     let total = total.elapsed();
@@ -177,9 +177,9 @@ async fn pipelined(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
 async fn boot_with_entries(dir: &Path) {
     let path = dir.join("entries");
     let store: Arc<dyn Store> = Arc::new(DiskStore::open(&path, DiskOptions::default()).await.unwrap());
-    let mut next = 0;
-    while next < 100_000 {
-        append(&store, entries(&mut next, 1000)).await;
+    let mut next_index = 0;
+    while next_index < 100_000 {
+        append(&store, entries(&mut next_index, 1000)).await;
     }
     store.close().await;
     drop(store);
@@ -198,7 +198,7 @@ async fn boot_with_entries(dir: &Path) {
     }
     let read_ms = began.elapsed().as_secs_f64() * 1e3;
     println!(
-        "boot with {next} entries: {:.0} ms (page cache warm), then reading all of them {read_ms:.0} ms",
+        "boot with {next_index} entries: {:.0} ms (page cache warm), then reading them all {read_ms:.0} ms",
         median_of(times)
     );
     store.close().await;

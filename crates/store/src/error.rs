@@ -79,7 +79,7 @@ pub enum StoreError {
     /// The identity is for a different directory.
     #[error("the identity is for data directory {named}, but this directory is {is}")]
     OtherDirectory {
-        /// The incarnation in the identity.
+        /// The incarnation (unique directory id) that the identity names.
         named: Incarnation,
         /// This directory's incarnation.
         is: Incarnation,

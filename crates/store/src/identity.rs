@@ -1,7 +1,7 @@
 //! The identity of a data directory, and the human-readable `IDENTITY` file that stores it.
 //!
-//! The file also has the directory's format, its incarnation (from the first opening on) and the boot count,
-//! so that sled holds only a copy of them. Its last line is a checksum of all other lines.
+//! The file also has the directory's format, its incarnation (a random id from the first opening) and the
+//! boot count, so that sled holds only a copy of them. Its last line is a checksum of all other lines.
 
 use std::fmt;
 

@@ -20,7 +20,7 @@ use crate::store::{Done, Entry, LogState};
 
 /// Limits the size of a batch, which bounds how long its first write waits.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// See [`BATCH_BYTES_MAX`].
+/// Limits the number of jobs in a batch, for the same reason.
 const BATCH_JOBS_MAX: usize = 4096;
 
 /// A queued write and its callback.
@@ -32,7 +32,7 @@ pub(crate) struct Request {
     pub(crate) done: Done,
 }
 
-/// A read of entries that the tail no longer holds.
+/// A read of entries that are no longer in the log's in-memory tail.
 pub(crate) struct ReadRequest {
     pub(crate) from: u64,
     pub(crate) to: u64,
@@ -87,7 +87,8 @@ pub(crate) struct LogQueue {
     fault: watch::Sender<Option<Arc<StoreFault>>>,
 }
 
-/// Returns the callback unchanged, unless a planted bug acknowledges the write before it is durable.
+/// Returns the callback unchanged, unless a test has injected the bug that acknowledges the write before it
+/// is durable.
 fn maybe_sabotaged(done: Done) -> Done {
     quorate_types::sabotage!(AckBeforeFsync => {
         done(Ok(()));
@@ -131,7 +132,7 @@ impl LogQueue {
     ) {
         let done = maybe_sabotaged(done);
         let mut state = self.lock();
-        if let Err(error) = state.open() {
+        if let Err(error) = state.check_open() {
             drop(state);
             return done(Err(error));
         }
@@ -169,7 +170,7 @@ impl LogQueue {
 
     pub(crate) fn save_committed(&self, committed: Option<Position>) {
         let mut state = self.lock();
-        if state.open().is_ok() && state.view.save_committed(committed) {
+        if state.check_open().is_ok() && state.view.save_committed(committed) {
             state.committed = committed;
         }
     }
@@ -188,7 +189,7 @@ impl LogQueue {
         bytes_max: usize,
     ) -> Result<Result<Vec<Entry>, oneshot::Receiver<Result<Vec<Entry>, StoreError>>>, StoreError> {
         let mut state = self.lock();
-        state.open()?;
+        state.check_open()?;
         match state.view.read(from, to, bytes_max) {
             Lookup::InMemory(entries) => Ok(Ok(entries)),
             Lookup::OnDisk { from, to } => {
@@ -207,7 +208,7 @@ impl LogQueue {
     }
 
     pub(crate) async fn wait_for_capacity(&self) {
-        self.wait_until(|state| state.queue_bytes < QUEUE_BYTES_SOFT || state.open().is_err())
+        self.wait_until(|state| state.queue_bytes < QUEUE_BYTES_SOFT || state.check_open().is_err())
             .await;
     }
 
@@ -337,9 +338,8 @@ impl LogQueue {
         left
     }
 
-    /// Fails if the store is closing or has stopped.
     pub(crate) fn check_open(&self) -> Result<(), StoreError> {
-        self.lock().open()
+        self.lock().check_open()
     }
 
     pub(crate) fn stats(&self) -> StoreStats {
@@ -364,7 +364,7 @@ impl LogQueue {
 }
 
 impl State {
-    fn open(&self) -> Result<(), StoreError> {
+    fn check_open(&self) -> Result<(), StoreError> {
         match &self.stopped {
             Some(error) => Err(error.clone()),
             None if self.closing => Err(StoreError::Closed),

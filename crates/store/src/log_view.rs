@@ -1,8 +1,8 @@
 //! The in-memory view of the log: its positions, vote and newest entries, including writes that are not yet
 //! durable.
 //!
-//! Every log invariant is checked here, in call order, before a write is queued. Both stores therefore accept
-//! the same writes, and the disk never gets one that it would reject.
+//! Every log invariant is checked here, in call order, before a write is queued. The disk and memory stores
+//! therefore accept the same writes, and the disk never gets a write that it would reject.
 
 use std::collections::VecDeque;
 
@@ -25,7 +25,7 @@ pub(crate) enum Write {
         keep: Option<Position>,
         is_verified: bool,
     },
-    /// `is_verified`: the same, for the entry at `upto`.
+    /// `is_verified`: the tail holds the entry at `upto`, so its position need not be checked on disk.
     Purge {
         upto: Position,
         is_verified: bool,
@@ -397,9 +397,9 @@ mod tests {
     fn valid_writes_are_applied() {
         type Want = (Option<Position>, Option<Position>, Vec<u64>);
         let cases: Vec<(&str, Vec<Step>, Want)> = vec![
-            ("nothing", vec![], (None, None, vec![])),
+            ("no writes", vec![], (None, None, vec![])),
             (
-                "an empty log takes any first index",
+                "an empty log accepts any first index",
                 vec![Append(entries(1, 5..7))],
                 (None, Some(at(1, 6)), vec![5, 6]),
             ),
@@ -418,12 +418,12 @@ mod tests {
                 (None, Some(at(1, 1)), vec![0, 1]),
             ),
             (
-                "a purge takes the front",
+                "a purge removes the oldest entries",
                 vec![Append(entries(1, 0..4)), Purge(at(1, 1)), Purge(at(1, 0))],
                 (Some(at(1, 1)), Some(at(1, 3)), vec![2, 3]),
             ),
             (
-                "a purge of everything, then more",
+                "an append after a purge of all entries",
                 vec![
                     Append(entries(1, 0..2)),
                     Purge(at(1, 1)),
@@ -432,7 +432,7 @@ mod tests {
                 (Some(at(1, 1)), Some(at(1, 2)), vec![2]),
             ),
             (
-                "a snapshot of a lower term replaces an uncommitted tail of a higher one",
+                "a snapshot of a lower term replaces an uncommitted tail of a higher term",
                 vec![
                     Append(entries(5, 0..3)),
                     Purge(at(3, 10)),
@@ -459,14 +459,14 @@ mod tests {
     #[test]
     fn invalid_writes_are_rejected() {
         let cases: Vec<(&str, Vec<Step>)> = vec![
-            ("a hole", vec![Append(entries(1, 0..2)), Append(entries(1, 3..4))]),
-            ("a hole within", vec![Append(vec![entry(1, 0), entry(1, 2)])]),
+            ("index gap", vec![Append(entries(1, 0..2)), Append(entries(1, 3..4))]),
+            ("a gap in one append", vec![Append(vec![entry(1, 0), entry(1, 2)])]),
             (
                 "a term that goes back",
                 vec![Append(entries(2, 0..2)), Append(entries(1, 2..3))],
             ),
             (
-                "a hole after a purge",
+                "an append below the purged index",
                 vec![
                     Append(entries(1, 0..2)),
                     Purge(at(1, 5)),
@@ -474,7 +474,7 @@ mod tests {
                 ],
             ),
             (
-                "truncation of what is committed",
+                "truncation of committed entries",
                 vec![
                     Append(entries(1, 0..3)),
                     Commit(at(1, 1)),
@@ -486,7 +486,7 @@ mod tests {
                 vec![Append(entries(1, 0..3)), Commit(at(1, 0)), Truncate(None)],
             ),
             (
-                "truncation of what is purged",
+                "truncation of purged entries",
                 vec![
                     Append(entries(1, 0..3)),
                     Purge(at(1, 1)),
@@ -494,19 +494,19 @@ mod tests {
                 ],
             ),
             (
-                "truncation at another entry",
+                "truncation after a position with the wrong term",
                 vec![Append(entries(1, 0..3)), Truncate(Some(at(2, 1)))],
             ),
             (
-                "truncation at another last entry",
+                "truncation after the last index with the wrong term",
                 vec![Append(entries(1, 0..3)), Truncate(Some(at(2, 2)))],
             ),
             (
-                "a purge up to another entry",
+                "a purge up to a position with the wrong term",
                 vec![Append(entries(1, 0..3)), Purge(at(2, 1))],
             ),
             (
-                "a snapshot below what is committed",
+                "a snapshot below the committed position",
                 vec![Append(entries(5, 0..3)), Commit(at(5, 2)), Purge(at(3, 10))],
             ),
             ("a vote that goes back", vec![Step::Vote(2), Step::Vote(1)]),
@@ -535,8 +535,8 @@ mod tests {
 
     #[test]
     fn tail_evicts_only_durable_entries() {
-        let one = entry_bytes(&entry(1, 0));
-        let mut view = LogView::new(LogState::default(), 0, Vec::new(), 2 * one);
+        let entry_size = entry_bytes(&entry(1, 0));
+        let mut view = LogView::new(LogState::default(), 0, Vec::new(), 2 * entry_size);
         view.append(entries(1, 0..4), 1).unwrap();
         view.append(entries(1, 4..6), 2).unwrap();
         assert_eq!(view.tail.len(), 6, "nothing is durable yet");
@@ -545,10 +545,10 @@ mod tests {
         assert_eq!(
             view.read(1, 6, usize::MAX),
             Lookup::OnDisk { from: 1, to: 4 },
-            "the older part first"
+            "the entries on disk are read first"
         );
         assert_eq!(view.read(4, 9, usize::MAX), Lookup::InMemory(entries(1, 4..6)));
-        assert_eq!(view.tail_bytes, 2 * one);
+        assert_eq!(view.tail_bytes, 2 * entry_size);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Converts forwarded proposals and their results to and from the peer protocol.
 //!
 //! A result that is too large to send is omitted, and the follower looks it up in its own state. A leader
-//! that is stopping is reported as not the leader, because the follower is not stopping.
+//! that is stopping is reported as `NotLeader`, so that the follower retries at the next leader.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub(crate) struct Proposal {
     pub(crate) entry: Bytes,
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Duration, // `patience_ms` on the wire.
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub(crate) fn to_proposed(results: Vec<IndexedResult>) -> impl Iterator<Item = w
         .map(|proposed| wire::ProposeResponse { proposed })
 }
 
-/// Cuts into batches of at most `bytes_max`, in order; a single larger item is a batch of its own.
+/// Cuts `items` into batches of at most `bytes_max`, in order; a single larger item is a batch of its own.
 pub(crate) fn batches<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize, bytes_max: usize) -> Vec<Vec<T>> {
     let mut batches: Vec<Vec<T>> = Vec::new();
     let mut bytes = 0;
@@ -115,7 +115,7 @@ fn to_result((position, result): IndexedResult) -> wire::Proposed {
         Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
     };
     wire::Proposed {
-        place: position as u64,
+        place: position as u64, // The proposal's position in its stream.
         result: Some(result),
     }
 }
@@ -199,20 +199,19 @@ mod tests {
     use crate::consensus::term::LeaderTerm;
     use crate::requests::read_index::conditional::{Conditional, from_read_index, to_read_index};
 
-    /// Encodes and decodes `results`.
     fn round_trip(results: Vec<IndexedResult>) -> Vec<IndexedResult> {
-        let read = to_proposed(results).map(|message| from_proposed(message).expect("complete"));
+        let read = to_proposed(results).map(|message| from_proposed(message).expect("decodes"));
         read.flatten().collect()
     }
 
     #[test]
     fn batches_are_bounded_by_bytes_and_keep_the_order() {
         let cases: &[(&str, &[usize], &[&[usize]])] = &[
-            ("none", &[], &[]),
-            ("one", &[1], &[&[1]]),
+            ("no items", &[], &[]),
+            ("one item", &[1], &[&[1]]),
             ("all fit", &[1, 2, 7], &[&[1, 2, 7]]),
-            ("one too many", &[1, 2, 8], &[&[1, 2], &[8]]),
-            ("a large one alone", &[1, 11, 1, 9], &[&[1], &[11], &[1, 9]]),
+            ("one byte over the limit", &[1, 2, 8], &[&[1, 2], &[8]]),
+            ("oversized item", &[1, 11, 1, 9], &[&[1], &[11], &[1, 9]]),
         ];
         for (name, sizes, want) in cases {
             assert_eq!(batches(sizes.to_vec(), |size| *size, 10), *want, "{name}");
@@ -251,7 +250,7 @@ mod tests {
                 }),
             ),
             (
-                "another leads",
+                "another replica leads",
                 Err(Unavailable::NotLeader {
                     term: Term(5),
                     leader: Some(leader),
@@ -264,7 +263,7 @@ mod tests {
                     leader: None,
                 }),
             ),
-            ("unknown", Err(Unavailable::OutcomeUnknown)),
+            ("outcome unknown", Err(Unavailable::OutcomeUnknown)),
             (
                 "overloaded",
                 Err(Unavailable::Overloaded {
@@ -319,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_stopping_leader_is_reported_as_not_leader() {
-        let result = from_read_index(to_read_index(Err(Unavailable::Stopped))).expect("complete");
+        let result = from_read_index(to_read_index(Err(Unavailable::Stopped))).expect("decodes");
         assert!(
             matches!(result, Err(Unavailable::NotLeader { leader: None, .. })),
             "{result:?}"
@@ -329,10 +328,10 @@ mod tests {
     #[test]
     fn the_timeout_is_bounded() {
         let cases = [
-            ("none", Duration::ZERO, Duration::ZERO),
-            ("some", Duration::from_millis(1_500), Duration::from_millis(1_500)),
-            ("below the unit", Duration::from_micros(999), Duration::ZERO),
-            ("too much", Duration::from_secs(u64::MAX), TIMEOUT_MAX),
+            ("zero", Duration::ZERO, Duration::ZERO),
+            ("1.5s", Duration::from_millis(1_500), Duration::from_millis(1_500)),
+            ("below 1 ms", Duration::from_micros(999), Duration::ZERO),
+            ("above the cap", Duration::from_secs(u64::MAX), TIMEOUT_MAX),
         ];
         for (name, timeout, want) in cases {
             assert_eq!(from_timeout_ms(to_timeout_ms(timeout)), want, "{name}");

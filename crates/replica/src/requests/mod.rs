@@ -1,4 +1,4 @@
-//! The request layer: takes writes and reads at any replica, batches them, and brings them to the leader.
+//! The request layer: accepts writes and reads at any replica, batches them, and forwards them to the leader.
 
 pub(crate) mod admission;
 pub(crate) mod batcher;

@@ -1,9 +1,9 @@
 //! Appends commands to the log in the order in which they arrived, and returns their outcomes.
 //!
-//! Proposals go to Raft in batches ([`super::batcher`]). They are held until their deadline during an
-//! election, while a new leader waits for its first acknowledgement, and while a new cluster agrees on its
-//! feature level. A batch is submitted only after Raft has appended the one before it, so a held proposal is
-//! never overtaken.
+//! Proposals go to Raft in batches ([`super::batcher`]). They are held (delayed) until their deadline during
+//! an election, while a new leader waits for its first acknowledgement, and while a new cluster agrees on its
+//! feature level (the commands that all members support). A batch is submitted only after Raft has appended
+//! the one before it, so a held proposal is never overtaken.
 //!
 //! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same
 //! request id.
@@ -29,8 +29,7 @@ use crate::base::proposal_result::ProposalResult;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::{Consensus, EntryResult, QuorumAck, Results, Submitted};
 
-/// The text of the error when a proposal is rejected for overload.
-const IN_FLIGHT: &str = "too many proposals in flight";
+const OVERLOADED: &str = "too many proposals in flight";
 /// While there is no leader, a held batch is retried at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(2);
 
@@ -38,7 +37,7 @@ const HOLD_RECHECK: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: batcher::BatchQueue<Queued>,
-    /// The queue for proposals that a new cluster does not hold.
+    /// The queue for proposals that need not wait for a new cluster's feature level.
     exempt: batcher::BatchQueue<Queued>,
     admission: AdmissionControl,
     /// True while this replica leads but cannot reach a majority.
@@ -61,20 +60,19 @@ impl Queued {
 }
 
 impl Proposer {
-    /// Returns the handle and its background task.
     pub(crate) fn new(
         consensus: Consensus,
         leadership: watch::Receiver<Leadership>,
-        settled: watch::Receiver<bool>,
+        level_agreed: watch::Receiver<bool>,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> (Self, ProposerTask) {
-        let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
-        let (exempt, exempt_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
+        let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
+        let (exempt, exempt_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, OVERLOADED);
         let proposer = Self {
             queue,
             exempt,
-            admission: AdmissionControl::new(IN_FLIGHT),
+            admission: AdmissionControl::new(OVERLOADED),
             isolated: consensus.isolated.clone(),
             clock,
             metrics,
@@ -84,14 +82,14 @@ impl Proposer {
             ProposerTask {
                 consensus,
                 leadership,
-                settled,
+                level_agreed,
                 queue: receiver,
                 exempt: exempt_receiver,
             },
         )
     }
 
-    /// Returns a proposer whose commands a new cluster does not hold. It is used to raise the feature level.
+    /// Returns a proposer whose commands do not wait for the feature level, for the command that sets it.
     pub(crate) fn bypassing_hold(&self) -> Self {
         Self {
             queue: self.exempt.clone(),
@@ -142,8 +140,8 @@ impl Proposer {
                 Ok(Ok(applied)) => applied?,
                 Ok(Err(_)) | Err(_) => return Err(Unavailable::OutcomeUnknown),
             },
-            // Another replica may already lead the majority. The caller can find that out sooner than this
-            // replica.
+            // Another replica may already lead the majority. Fail now, so that the caller looks for that
+            // leader.
             Ok(_) = isolated.wait_for(|isolated| *isolated) => return Err(Unavailable::OutcomeUnknown),
         };
         let outcome = applied.outcome.expect("the entry of a command has an outcome");
@@ -159,7 +157,7 @@ pub(crate) struct ProposerTask {
     consensus: Consensus,
     leadership: watch::Receiver<Leadership>,
     /// False until the members of a new cluster have agreed on a feature level.
-    settled: watch::Receiver<bool>,
+    level_agreed: watch::Receiver<bool>,
     queue: Batches<Queued>,
     exempt: Batches<Queued>,
 }
@@ -177,7 +175,7 @@ impl ProposerTask {
             let batch = tokio::select! {
                 batch = self.queue.next(), if has_capacity && !is_held => batch,
                 batch = self.exempt.next(), if has_capacity => batch,
-                Ok(()) = self.settled.changed(), if is_held => continue,
+                Ok(()) = self.level_agreed.changed(), if is_held => continue,
                 Ok(()) = self.leadership.changed(), if is_held || !has_capacity => continue,
                 Some(_) = batches.join_next() => continue,
                 () = stop.cancelled() => break,
@@ -198,7 +196,7 @@ impl ProposerTask {
     /// redirected instead.
     fn is_held(&self) -> bool {
         let leadership = self.leadership.borrow();
-        !*self.settled.borrow() && (leadership.is_me || leadership.leader.is_none())
+        !*self.level_agreed.borrow() && (leadership.is_me || leadership.leader.is_none())
     }
 
     /// Submits `batch` until Raft appends it. Proposals that arrive meanwhile join its end. Returns `None` if

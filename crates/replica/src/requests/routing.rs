@@ -81,13 +81,13 @@ mod tests {
             ("no leader", false, &without_leader, no_leader),
             ("a known leader", false, &with_leader, Unavailable::TimedOut),
             (
-                "lost, no leader",
+                "an attempt was lost, and there is no leader",
                 true,
                 &without_leader,
                 Unavailable::OutcomeUnknown,
             ),
             (
-                "lost, a known leader",
+                "an attempt was lost, and the leader is known",
                 true,
                 &with_leader,
                 Unavailable::OutcomeUnknown,

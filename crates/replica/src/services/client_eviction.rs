@@ -13,7 +13,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// How long the leader waits for one eviction.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Evicts until `end`.
 pub(crate) async fn run(context: JobContext, end: CancellationToken) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

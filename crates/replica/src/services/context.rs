@@ -1,4 +1,4 @@
-//! What the leader's background jobs use of the lower layers.
+//! The dependencies of the leader's background jobs.
 
 use std::sync::Arc;
 
@@ -19,11 +19,12 @@ pub(crate) struct JobContext {
     pub(crate) me: NodeId,
     pub(crate) proposer: Proposer,
     pub(crate) applied_state: AppliedState,
-    pub(crate) hub: WatchHub,
+    pub(crate) watch_hub: WatchHub,
     pub(crate) peer_table: Arc<PeerTable>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) barrier: ReadBarrier,
     pub(crate) peers: Arc<Peers>,
+    /// The two most recent leader terms whose entries are adjacent in the log.
     pub(crate) succession: watch::Receiver<Option<Succession>>,
-    pub(crate) planning: PlanningMetrics,
+    pub(crate) planning_metrics: PlanningMetrics,
 }

@@ -1,7 +1,7 @@
-//! Raises the cluster's feature level once every member has reported that it supports a higher one.
+//! Raises the cluster's feature level (which commands may be used) once every member supports a higher level.
 //!
-//! A member that has not reported yet holds the level back. In a new cluster it does so for only two seconds,
-//! because proposals are held until the first level is set.
+//! A member that has not reported yet blocks the raise. In a new cluster it does so for only two seconds,
+//! because all proposals wait until the first level is set.
 
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use super::context::JobContext;
 
 /// The interval between checks. They are cheap, and a new cluster should get its features soon.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long the leader waits for the outcome.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member of a new cluster that has not reported within this time is assumed to run the same release,
 /// because it took part in forming the cluster.
@@ -43,7 +42,7 @@ pub(crate) async fn run(context: JobContext, end: CancellationToken) {
         let level = context.members.borrow().iter().map(supported).min().flatten();
         let Some(level) = level else { continue };
         if level <= current {
-            // Some members are of an earlier release.
+            // The level cannot rise further, so let waiting proposals proceed.
             context.applied_state.settle();
             continue;
         }

@@ -28,7 +28,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Ids {
     proposer: Proposer,
     /// A caller that finds too few ids holds the lock while it fetches a range. Later callers wait and share
-    /// it.
+    /// that range.
     ranges: Arc<Mutex<Ranges>>,
     /// Requests a prefetch of the given size. The capacity is 1, because one range is fetched at a time. A
     /// further request is dropped, and the next allocation repeats it.
@@ -50,7 +50,6 @@ pub(crate) struct IdTask {
 }
 
 impl Ids {
-    /// Returns the handle and its background task.
     pub(crate) fn new(proposer: Proposer) -> (Self, IdTask) {
         let (sender, prefetch) = mpsc::channel(1);
         let ranges = Arc::default();
@@ -93,7 +92,6 @@ impl Ids {
 }
 
 impl IdTask {
-    /// Fetches until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let fetching = async {
             while let Some(count) = self.prefetch.recv().await {
@@ -177,14 +175,14 @@ mod tests {
             next: 50..60,
         };
         let cases = [
-            ("of the one in use", 3, Some(10)),
-            ("none", 0, None),
-            ("more than either has", 11, None),
-            ("of the one in use again", 5, Some(13)),
-            ("more than is left: the next one is in use now", 4, Some(50)),
-            ("what was left is lost", 7, None),
-            ("all of it", 6, Some(54)),
-            ("nothing is left", 1, None),
+            ("from the current range", 3, Some(10)),
+            ("zero ids", 0, None),
+            ("more ids than either range has", 11, None),
+            ("from the current range again", 5, Some(13)),
+            ("too few left: switches to the next range", 4, Some(50)),
+            ("the rest of the old range is discarded", 7, None),
+            ("the whole rest of the range", 6, Some(54)),
+            ("both ranges are exhausted", 1, None),
         ];
         for (name, count, want) in cases {
             assert_eq!(ranges.allocate(count), want, "{name}");

@@ -1,6 +1,6 @@
 //! The leader's services: leases, timestamps, ids, membership changes, planning and compaction.
 //!
-//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps, none starts
+//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps, no job starts
 //! before the term's first entry is applied, and all end before those of a later term start. A job acts only
 //! through proposals, so one that briefly outlives its term does no harm.
 

@@ -1,4 +1,4 @@
-//! Runs `quorate-planner` on the leader, when the state has changed or a timer of the planner is due.
+//! Runs the planner, which assigns work to workers, on the leader when the state changes or a timer is due.
 //!
 //! The proposals of one plan are decided before the next plan is made. While there is nothing to propose,
 //! planning takes at most a twentieth of a core.
@@ -27,7 +27,6 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a plan that failed with a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Plans until `end`.
 pub(crate) async fn run(context: JobContext, end: CancellationToken) {
     let planning = plan_forever(&context);
     tokio::select! {
@@ -43,13 +42,13 @@ async fn plan_forever(context: &JobContext) {
     loop {
         revisions.mark_unchanged();
         let image = context.applied_state.image();
-        // Log time does not advance while nothing is written.
+        // Also use the wall clock, because the time in the log does not advance while nothing is written.
         let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
         let started = Instant::now();
         let plan = plan(&image, now, &mut state, &limits);
         drop(image);
         let took = started.elapsed();
-        context.planning.planned(took, plan.moves);
+        context.planning_metrics.planned(took, plan.moves);
         if !plan.commands.is_empty() {
             tracing::debug!(
                 commands = plan.commands.len(),
@@ -87,7 +86,7 @@ async fn propose(context: &JobContext, commands: Vec<CoordinatorCommand>) -> boo
         match outcome.map(|result| result.outcome) {
             Ok(Ok(_)) => {}
             Ok(Err(rejection)) => tracing::warn!(refusal = %rejection, "a planner command was rejected"),
-            // If it was executed after all, the next plan sees its effect.
+            // If the command was executed after all, the next plan sees its effect.
             Err(error) => {
                 tracing::debug!(%error, "a planner command failed");
                 result = false;

@@ -1,11 +1,12 @@
-//! The timers of role elections, and the proposals and waits of their clients.
+//! Runs the timers of role elections, in which clients (candidates) compete to be the one holder of a role.
 //!
 //! Every replica notes on its monotonic clock when it first saw each candidate's latest heartbeat. That is
 //! after the heartbeat was sent, so an expiry counted from there is never early. A new leader keeps its
 //! timers, so leader changes do not extend a dead holder's grant.
 //!
-//! The state machine times a preemption by log time, which stalls after a wall clock was ahead. The leader
-//! therefore also times it on its monotonic clock, and proposes a transfer when it is overdue.
+//! The state machine times a preemption (a takeover by a standby of higher priority) by the time in the log,
+//! which stalls after a wall clock was ahead. The leader therefore also times it on its monotonic clock, and
+//! proposes a transfer when it is overdue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl Roles {
     /// Proposes a command of a role election on the leader. Fills in a heartbeat's cluster and uptime. A
     /// rejection, as for a feature level that is too low, is an outcome.
     pub async fn propose(&self, mut command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
-        // A replica of an earlier release would stop at the entry.
+        // Check the feature level first: a replica of an earlier release would stop at an unknown command.
         if self.applied_state.image().supports(&command).is_err() {
             let mut settled = self.applied_state.settled();
             let is_settled = timeout_at(deadline, settled.wait_for(|settled| *settled))
@@ -56,7 +57,7 @@ impl Roles {
             if !is_settled {
                 return Err(Unavailable::TimedOut);
             }
-            self.barrier.pass(deadline).await?;
+            self.barrier.wait(deadline).await?;
             if let Err(rejection) = self.applied_state.image().supports(&command) {
                 return Ok(Err(rejection));
             }
@@ -68,7 +69,7 @@ impl Roles {
         Ok(self.proposer.propose(&command, None, deadline).await?.outcome)
     }
 
-    /// Waits until this replica's state shows another token (0 while vacant) or stop request for `role`.
+    /// Waits until this replica's state shows another fencing token (0 if vacant) or stop request for `role`.
     pub async fn changed(&self, role: &str, token: u64, stop_requested: bool) {
         let mut changes = self.holder_changes.subscribe();
         loop {
@@ -92,8 +93,8 @@ impl Roles {
             let changes = self.applied_state.image().role_holder_changes();
             self.holder_changes
                 .send_if_modified(|known| std::mem::replace(known, changes) != changes);
-            // Each image makes the next write copy what it changes. A cluster without roles should not pay
-            // for that.
+            // Poll slowly while the cluster has no roles, because each `image()` call forces copy-on-write on
+            // the next write.
             if changes == 0 {
                 sleep(CHECK_INTERVAL).await;
             }
@@ -133,7 +134,7 @@ impl Roles {
         let (command, deadline) = (Command::from(expiry), Instant::now() + PROPOSE_TIMEOUT);
         match self.proposer.propose(&command, None, deadline).await {
             Ok(_) => tracing::info!(role, "a candidate missed its heartbeats"),
-            // The next check finds it again.
+            // The next check retries the expiry.
             Err(error) => tracing::debug!(%error, role, "could not expire a candidate"),
         }
     }
@@ -148,7 +149,7 @@ impl Roles {
     }
 }
 
-/// By token and standby: since when the standby has been eligible during that grant, and its latest sequence.
+/// Maps a fencing token and a standby to when the standby became eligible, and its last heartbeat's number.
 #[derive(Default)]
 struct Preemptions(BTreeMap<(u64, Bytes), (Instant, u64)>);
 
@@ -190,7 +191,7 @@ impl Preemptions {
 struct Timers(BTreeMap<(String, Bytes, u64), Instant>);
 
 impl Timers {
-    /// Starts timers for new heartbeats, drops the others', and returns the candidates whose time is up.
+    /// Starts timers for new heartbeats, drops outdated timers, and returns the candidates whose time is up.
     fn update(&mut self, roles: &[ElectedRole], now: Instant) -> Vec<ExpireRoleCandidate> {
         let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
         for role in roles {

@@ -1,10 +1,10 @@
-//! The applied state: the state machine, images of it for readers, and notifications of changes.
+//! The applied state: the state machine, images (read-only views) of it, and notifications of changes.
 //!
 //! An image never changes, and includes every write that was acknowledged here before it was requested.
 //! Waiters are notified of a revision or an index only after readers can see it.
 //!
 //! An image is taken at the first read and cached until more entries are applied. While one exists, a write
-//! must copy what it changes, so a replica that only writes takes none. A reader that finds no cached image
+//! must copy what it changes, so no image is kept unless a reader asks. A reader that finds no cached image
 //! waits for the entry that is being applied; other readers take no lock.
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(crate) struct AppliedState {
     revision: watch::Sender<Revision>,
     kv_leases: watch::Sender<Revision>,
     kv_revision: watch::Sender<Revision>,
-    /// True once the feature level has been raised, or is known not to be raisable yet.
+    /// True once the members have agreed on a feature level (the commands that all of them support).
     settled: watch::Sender<bool>,
     index_waiters: Arc<Mutex<IndexWaiters>>,
     kv_space: Arc<QuotaGauge>,
@@ -93,7 +93,7 @@ async fn free_compacted(applied: Weak<Shared>) {
 }
 
 impl Shared {
-    /// Returns whether more is left.
+    /// Frees one step of compacted history. Returns whether more is left.
     fn free_step(&self) -> bool {
         let mut machine = match self.machine.try_lock() {
             Ok(machine) => machine,
@@ -101,8 +101,8 @@ impl Shared {
             Err(TryLockError::Poisoned(_)) => return false,
         };
         let finished = machine.free_compacted(FREE_STEP_CHANGES);
-        // The cached image would keep everything in memory. It is replaced and not cleared, because a long
-        // change relies on it.
+        // Replace the cached image, which would keep the freed history in memory. Do not just clear it:
+        // readers use it during `change_blocking`.
         let is_cached = self.cached_image.load().is_some();
         let old = is_cached.then(|| self.cached_image.swap(Some(Arc::new(machine.image()))));
         let has_more = machine.has_compacted();
@@ -134,7 +134,6 @@ impl AppliedState {
         applied_state
     }
 
-    /// Sets the memory quota for etcd keys.
     pub(crate) fn with_kv_quota(mut self, quota_bytes: u64) -> Self {
         self.kv_space = Arc::new(QuotaGauge::new(quota_bytes));
         self.publish();
@@ -335,7 +334,7 @@ mod tests {
         let (applying, reading) = (applied_state.clone(), applied_state.clone());
         let apply = move || {
             applying.change_blocking(|machine| {
-                machine.skip(Index(0)).expect("the next one");
+                machine.skip(Index(0)).expect("next index");
                 let (read, has_read) = std::sync::mpsc::channel();
                 tokio::spawn(async move { read.send(reading.image().position()) });
                 has_read.recv_timeout(std::time::Duration::from_secs(30))
@@ -356,7 +355,7 @@ mod tests {
             success: vec![put],
             ..KvTxn::default()
         });
-        // More than the history keeps for watchers after a compaction.
+        // Write more changes than the history keeps for watchers after a compaction.
         let writes = 5 * FREE_STEP_CHANGES;
         let raise = Command::RaiseFeatureLevel {
             level: FEATURE_LEVEL_MAX,
@@ -388,7 +387,7 @@ mod tests {
         assert!(applied_state.machine().has_compacted());
         tokio::time::sleep(100 * FREE_PAUSE).await;
         assert!(!applied_state.machine().has_compacted());
-        assert!(oldest.upgrade().is_none(), "the cached image does not hold it");
+        assert!(oldest.upgrade().is_none(), "the oldest change was freed");
         assert_eq!(applied_state.image().digest(), digest);
     }
 
@@ -410,7 +409,7 @@ mod tests {
             "a cancelled waiter is removed"
         );
         for index in 0..2 {
-            applied_state.machine().skip(Index(index)).expect("the next one");
+            applied_state.machine().skip(Index(index)).expect("next index");
         }
         applied_state.publish();
         assert!((&mut one).now_or_never().is_none(), "not announced yet");
@@ -431,7 +430,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for index in 0..ENTRIES {
-                    applied_state.machine().skip(Index(index)).expect("the next one");
+                    applied_state.machine().skip(Index(index)).expect("next index");
                     applied_state.publish();
                 }
             });
@@ -442,7 +441,7 @@ mod tests {
                     .image()
                     .position()
                     .map_or(0, |position| position.0 + 1);
-                assert!(seen >= known, "{known} are known, and an image has {seen}");
+                assert!(seen >= known, "{known} entries published, image has {seen}");
             }
         });
     }
@@ -452,7 +451,7 @@ mod tests {
         let applied_state = AppliedState::new(Machine::genesis());
         let (before, again) = (applied_state.image(), applied_state.image());
         assert_eq!((before.position(), again.position()), (None, None));
-        applied_state.machine().skip(Index(0)).expect("the next one");
+        applied_state.machine().skip(Index(0)).expect("next index");
         assert_eq!(applied_state.image().position(), None, "not published yet");
         applied_state.publish();
         assert_eq!(applied_state.image().position(), Some(Index(0)));

@@ -10,7 +10,7 @@ const EVERY: u64 = 1_024;
 /// The number of digests kept. Replicas can compare while the slowest is at most this many intervals behind.
 const KEPT: usize = 64;
 
-/// See `quorate_machine::Image::digest`.
+/// A hash of the whole state, from `quorate_machine::Image::digest`.
 pub(crate) type Digest = u128;
 
 /// The digests at the most recent multiples of [`EVERY`].
@@ -56,7 +56,7 @@ mod tests {
         for step in 0..=KEPT as u64 {
             digests.note(Index(step * EVERY), || Digest::from(step));
         }
-        assert_eq!(digests.at(Index(0)), None, "forgotten");
+        assert_eq!(digests.at(Index(0)), None, "the oldest digest is evicted");
         assert_eq!(digests.at(Index(EVERY)), Some(1));
         assert_eq!(
             digests.latest().map(|(index, _)| index),

@@ -1,4 +1,4 @@
-//! The state that this replica has applied: images for readers, watches, the quota and digests.
+//! The state that this replica has applied: read-only views, watches, the quota and digests.
 
 pub(crate) mod applied;
 pub(crate) mod digests;

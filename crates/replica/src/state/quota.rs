@@ -37,7 +37,6 @@ impl KvSpace {
     }
 }
 
-/// How much of the quota is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Usage {
     Normal,
@@ -60,10 +59,10 @@ impl QuotaGauge {
     }
 
     pub(crate) fn space(&self) -> KvSpace {
-        self.with(self.taken_bytes.load(Ordering::Relaxed))
+        self.space_at(self.taken_bytes.load(Ordering::Relaxed))
     }
 
-    fn with(&self, taken_bytes: u64) -> KvSpace {
+    fn space_at(&self, taken_bytes: u64) -> KvSpace {
         KvSpace {
             taken_bytes,
             quota_bytes: self.quota_bytes,
@@ -73,9 +72,9 @@ impl QuotaGauge {
     /// Records the current memory use, and logs when it crosses a threshold.
     pub(crate) fn note(&self, taken_bytes: u64) {
         let before = self
-            .with(self.taken_bytes.swap(taken_bytes, Ordering::Relaxed))
+            .space_at(self.taken_bytes.swap(taken_bytes, Ordering::Relaxed))
             .usage();
-        let usage = self.with(taken_bytes).usage();
+        let usage = self.space_at(taken_bytes).usage();
         let (taken_mb, quota_mb) = (taken_bytes / 1_000_000, self.quota_bytes / 1_000_000);
         match usage {
             _ if usage == before => {}

@@ -92,14 +92,14 @@ impl Watcher {
     }
 
     /// Like [`Self::is_synced`], but false if the watcher is ahead of this replica, as it can be after moving
-    /// from another one.
+    /// from another replica.
     #[must_use]
     pub fn is_abreast(&self) -> bool {
         self.page.is_empty() && self.next == self.announced.borrow().next()
     }
 
-    /// Waits for the next change set. Cancel-safe: a dropped call loses nothing. the watcher is of no further
-    /// use then.
+    /// Waits for the next change set. Cancel-safe: a dropped call loses nothing. After an error, the watcher
+    /// is of no further use.
     pub async fn next(&mut self) -> Result<Arc<ChangeSet>, Cancelled> {
         loop {
             if let Some(change_set) = self.page.pop_front() {
@@ -194,7 +194,7 @@ mod tests {
         applied_state.publish();
         applied_state.announce();
         for number in 1..=40 {
-            let set = watcher.next().await.expect("is kept");
+            let set = watcher.next().await.expect("the change is retained");
             assert_eq!(set.revision.0, known.0 + number);
         }
         assert!(watcher.is_synced());
@@ -232,10 +232,10 @@ mod tests {
                                     Ok(Ok(set)) => assert_eq!(set.revision.0, from.0 + number),
                                     // A thread that stalls for 100 ms can really fall behind the compaction.
                                     Ok(Err(why)) => {
-                                        let floor = applied_state.image().history_floor();
+                                        let oldest_retained = applied_state.image().history_floor();
                                         assert!(
-                                            floor.0 > from.0 + number,
-                                            "{} is kept: {why}",
+                                            oldest_retained.0 > from.0 + number,
+                                            "revision {} is retained, but the watch ended: {why}",
                                             from.0 + number
                                         );
                                         break;

@@ -10,14 +10,14 @@ use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use tokio::time::Instant;
 
-use crate::harness::soon;
+use crate::harness::in_30s;
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
 const WRITES: u32 = 20;
 const SYNC: Duration = Duration::from_millis(1);
 
-/// Only disk syncs take simulated time here, so a write that lingers shows.
+/// Only disk syncs take simulated time here, so any wait for a batching timer would be visible.
 #[test]
 fn a_write_waits_only_for_the_batches_before_it() {
     paused::run(async {
@@ -31,7 +31,7 @@ fn a_write_waits_only_for_the_batches_before_it() {
             let write = |writer: usize| async move {
                 for _ in 0..WRITES {
                     let command = Command::from(AllocId { count: 1 });
-                    let written = replicas[writer % 3].propose_anywhere(command, soon()).await;
+                    let written = replicas[writer % 3].propose_anywhere(command, in_30s()).await;
                     written.unwrap().0.unwrap();
                 }
             };
@@ -46,7 +46,7 @@ fn a_write_waits_only_for_the_batches_before_it() {
             let together = time_for(writers).await;
             assert!(
                 together <= 4 * alone,
-                "{writers} writers: {together:?}, one: {alone:?}"
+                "{writers} writers: {together:?}, one writer: {alone:?}"
             );
         }
     });

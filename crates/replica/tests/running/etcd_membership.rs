@@ -1,4 +1,4 @@
-//! Published attributes and forgotten learners. Times are those of a paused clock.
+//! Members publish their addresses, and a learner that is never promoted warns. The clock is paused.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::paused::run;
 use crate::pods::{Pods, SERVICE};
 
 const ALL: [usize; 3] = [0, 1, 2];
-const COPY: usize = 10;
+const COPY: usize = 10; // The pod number of a process that runs on a copy of a member's volume.
 
 fn is_advertised(pods: &Pods, address: &str) -> bool {
     let members = pods.replica(0).status().members;
@@ -40,7 +40,7 @@ fn a_member_publishes_its_client_address_and_a_copy_does_not() {
 }
 
 #[test]
-fn a_learner_has_started_once_it_has_caught_up_and_warns_when_it_stays_one() {
+fn a_learner_has_started_once_it_has_caught_up_and_warns_if_it_is_never_promoted() {
     run(async {
         let mut pods = Pods::default();
         pods.form(3).await;

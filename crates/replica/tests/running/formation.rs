@@ -1,5 +1,5 @@
-//! Empty replicas form no second cluster beside the survivors of one that has grown. Times are those of a
-//! paused clock.
+//! When the first three pods of a cluster lose their data, they must not form a second cluster beside the
+//! surviving members. The clock is paused.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
             pods.refresh_dns();
             assert_waiting(&pods, "quorate recover").await;
 
-            // As an operator does before a recovery.
+            // Stop the survivors, as an operator does before a recovery.
             for ordinal in SURVIVORS {
                 pods.delete(ordinal).await;
             }
@@ -103,7 +103,7 @@ fn a_member_that_dials_one_empty_replica_stops_all_of_them() {
         }
         assert_waiting(&pods, "quorate recover").await;
 
-        // The way to a new, empty cluster that the message describes.
+        // Follow the message's steps for a new, empty cluster: delete the survivor and restart the others.
         pods.delete(3).await;
         for ordinal in FIRST {
             pods.stop(ordinal).await;
@@ -138,7 +138,7 @@ fn a_pod_that_does_not_respond_is_waited_for_and_a_foreign_address_is_not() {
         }
         pods.refresh_dns();
         assert_waiting(&pods, "waiting for q-3").await;
-        // It is in the Service, but no pod of the set.
+        // Without its DNS name, the address is still in the Service but is no pod of the StatefulSet.
         pods.net().dns.remove(&host(3));
         pods.ready(&FIRST).await;
     });
@@ -190,7 +190,7 @@ fn a_new_cluster_forms_once_every_survivor_is_seen_empty() {
 fn empty_pods_join_a_later_pod_that_is_a_cluster_of_one() {
     for joins in [false, true] {
         run(async {
-            // What `quorate recover` leaves: a cluster that dials none of the first pods.
+            // Set up the result of `quorate recover`: a cluster that dials none of the first pods.
             let mut pods = Pods::default();
             pods.start_with(3, &[3], false).await;
             pods.ready(&[3]).await;

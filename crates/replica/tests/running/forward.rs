@@ -12,7 +12,7 @@ use quorate_types::limits::{CLIENT_IDLE_MS, PROPOSALS_IN_FLIGHT_MAX};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, database, soon, until};
+use crate::harness::{Group, TIMEOUT, database, in_30s, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -23,7 +23,7 @@ fn ids() -> Command {
     Command::from(AllocId { count: COUNT })
 }
 
-fn first(outcome: Outcome) -> u64 {
+fn first_id(outcome: Outcome) -> u64 {
     match outcome {
         Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: COUNT })) => first,
         other => panic!("{other:?}"),
@@ -31,14 +31,14 @@ fn first(outcome: Outcome) -> u64 {
 }
 
 async fn allocate(replica: &Replica) -> u64 {
-    first(replica.propose_anywhere(ids(), soon()).await.unwrap().0)
+    first_id(replica.propose_anywhere(ids(), in_30s()).await.unwrap().0)
 }
 
 /// Asserts that the allocated ids have no gaps, so no write was executed twice or without a response.
-fn assert_once(mut firsts: Vec<u64>, writes: usize) {
-    assert_eq!(firsts.len(), writes, "every write has a response");
-    firsts.sort_unstable();
-    for pair in firsts.windows(2) {
+fn assert_no_gaps(mut first_ids: Vec<u64>, writes: usize) {
+    assert_eq!(first_ids.len(), writes, "every write has a response");
+    first_ids.sort_unstable();
+    for pair in first_ids.windows(2) {
         assert_eq!(pair[1], pair[0] + COUNT, "no gap and no duplicate");
     }
 }
@@ -57,12 +57,12 @@ impl Writers {
         for writer in 0..writers {
             let (replica, completed) = (replicas[writer % replicas.len()].clone(), Arc::clone(&completed));
             tasks.spawn(async move {
-                let mut firsts = Vec::new();
+                let mut first_ids = Vec::new();
                 for _ in 0..each {
-                    firsts.push(allocate(&replica).await);
+                    first_ids.push(allocate(&replica).await);
                     completed.fetch_add(1, Ordering::Relaxed);
                 }
-                firsts
+                first_ids
             });
         }
         Self {
@@ -78,25 +78,25 @@ impl Writers {
                 sleep(Duration::from_micros(100)).await;
             }
         };
-        timeout(TIMEOUT, enough).await.expect("writes go on");
+        timeout(TIMEOUT, enough).await.expect("writes continue");
     }
 
     async fn finish(mut self) -> (Vec<u64>, usize) {
-        let mut firsts = Vec::new();
-        while let Some(of_one) = self.tasks.join_next().await {
-            firsts.extend(of_one.unwrap());
+        let mut first_ids = Vec::new();
+        while let Some(writer_ids) = self.tasks.join_next().await {
+            first_ids.extend(writer_ids.unwrap());
         }
-        (firsts, self.writes)
+        (first_ids, self.writes)
     }
 }
 
-/// Crashes all replicas but `left`, and waits until it knows no leader. Its links must be up first, because
+/// Crashes all replicas but `survivor`, and waits until it knows no leader. Its links must be up first:
 /// only a broken link is evidence of a crash. The leader crashes last, so that no election can begin in
 /// between.
-async fn crash_all_but(group: &mut Group, left: usize) {
+async fn crash_all_but(group: &mut Group, survivor: usize) {
     let linked = async {
         loop {
-            let peers = group.replica(left).status().peers;
+            let peers = group.replica(survivor).status().peers;
             if peers.iter().filter(|peer| peer.linked).count() == 2 {
                 return;
             }
@@ -105,19 +105,19 @@ async fn crash_all_but(group: &mut Group, left: usize) {
     };
     timeout(TIMEOUT, linked).await.expect("links come up");
     let leader = group.leader().await;
-    let mut others: Vec<usize> = (0..3).filter(|other| *other != left).collect();
+    let mut others: Vec<usize> = (0..3).filter(|other| *other != survivor).collect();
     others.sort_by_key(|other| *other == leader);
     for other in others {
         group.crash(other);
     }
-    no_leader_known(group.replica(left)).await;
+    no_leader_known(group.replica(survivor)).await;
 }
 
 async fn no_leader_known(replica: &Replica) {
     let mut leadership = replica.leadership();
     timeout(TIMEOUT, leadership.wait_for(|now| now.leader.is_none()))
         .await
-        .expect("it notices")
+        .expect("the replica notices that it has no leader")
         .unwrap();
 }
 
@@ -129,7 +129,7 @@ async fn every_replica_takes_writes_and_reads() {
         let name = format!("at{index}");
         let (outcome, position) = group
             .replica(index)
-            .propose_anywhere(database(&name), soon())
+            .propose_anywhere(database(&name), in_30s())
             .await
             .unwrap();
         assert!(
@@ -142,16 +142,16 @@ async fn every_replica_takes_writes_and_reads() {
         let own = group.replica(index).read_stale().unwrap().image;
         assert!(
             own.describe_database(&name).is_ok(),
-            "a write is visible at the replica that took it"
+            "a write is visible at the replica that accepted it"
         );
         assert!(own.position() >= Some(position));
         for other in 0..3 {
-            let image = group.replica(other).read_anywhere(soon()).await.unwrap();
+            let image = group.replica(other).read_anywhere(in_30s()).await.unwrap();
             assert!(image.describe_database(&name).is_ok(), "{name} at {other}");
         }
         let again = group
             .replica(index)
-            .propose_anywhere(database(&name), soon())
+            .propose_anywhere(database(&name), in_30s())
             .await;
         assert!(
             matches!(
@@ -169,9 +169,9 @@ async fn every_replica_takes_writes_and_reads() {
 async fn a_single_replica_serves_without_forwarding() {
     let group = Group::started(1).await;
     let writers = Writers::start(&[group.replica(0)], 20, 5);
-    let (firsts, writes) = writers.finish().await;
-    assert_once(firsts, writes);
-    group.replica(0).read_anywhere(soon()).await.unwrap();
+    let (first_ids, writes) = writers.finish().await;
+    assert_no_gaps(first_ids, writes);
+    group.replica(0).read_anywhere(in_30s()).await.unwrap();
 }
 
 #[tokio::test]
@@ -187,11 +187,11 @@ async fn writes_in_flight_at_a_follower_survive_the_crash_of_the_leader() {
         assert!(completed < 1_000, "writes were in flight");
         let crashed = Instant::now();
         writers.wait_for(completed + 200).await;
-        println!("round {round}: went on within {:?}", crashed.elapsed());
-        let (mut firsts, writes) = writers.finish().await;
+        println!("round {round}: writes resumed within {:?}", crashed.elapsed());
+        let (mut first_ids, writes) = writers.finish().await;
         // A write that was executed without a response would show as a gap before the next one.
-        firsts.push(allocate(group.replica(follower)).await);
-        assert_once(firsts, writes + 1);
+        first_ids.push(allocate(group.replica(follower)).await);
+        assert_no_gaps(first_ids, writes + 1);
         group.start(leader).await;
         group.replica(leader).ready().await.unwrap();
     }
@@ -205,11 +205,11 @@ async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
     for round in 1..=5 {
         writers.wait_for(round * 300).await;
         let leader = group.leader().await;
-        // It may have lost the leadership between the two lines. The next round transfers again.
-        let _ = group.replica(leader).transfer_leadership(None, soon()).await;
+        // Ignore errors: this replica may just have lost the leadership. The next round transfers again.
+        let _ = group.replica(leader).transfer_leadership(None, in_30s()).await;
     }
-    let (firsts, writes) = writers.finish().await;
-    assert_once(firsts, writes);
+    let (first_ids, writes) = writers.finish().await;
+    assert_no_gaps(first_ids, writes);
 }
 
 #[tokio::test]
@@ -219,9 +219,9 @@ async fn reads_at_a_follower_are_never_stale() {
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for number in 0..100 {
         let written = group.propose(leader, ids()).await;
-        let decided = group.replica(leader).propose(&ids(), None, soon()).await.unwrap();
-        assert!(first(written) < first(decided.outcome));
-        let reads = followers.map(|follower| group.replica(follower).read_anywhere(soon()));
+        let decided = group.replica(leader).propose(&ids(), None, in_30s()).await.unwrap();
+        assert!(first_id(written) < first_id(decided.outcome));
+        let reads = followers.map(|follower| group.replica(follower).read_anywhere(in_30s()));
         for image in join_all(reads).await {
             assert!(image.unwrap().position() >= Some(decided.index), "write {number}");
         }
@@ -233,11 +233,11 @@ async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let follower = (leader + 1) % 3;
-    let written = group.replica(leader).propose(&ids(), None, soon()).await.unwrap();
+    let written = group.replica(leader).propose(&ids(), None, in_30s()).await.unwrap();
     let reads: Vec<_> = (0..100)
         .map(|_| {
             let replica = group.replica(follower).clone();
-            tokio::spawn(async move { replica.read_anywhere(soon()).await })
+            tokio::spawn(async move { replica.read_anywhere(in_30s()).await })
         })
         .collect();
     group.crash(leader);
@@ -251,9 +251,9 @@ async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
 async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
-    let (left, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    crash_all_but(&mut group, left).await;
-    let replica = group.replica(left).clone();
+    let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    crash_all_but(&mut group, survivor).await;
+    let replica = group.replica(survivor).clone();
 
     let brief = || Instant::now() + Duration::from_millis(200);
     let not_leader = |error: &Unavailable| matches!(error, Unavailable::NotLeader { leader: None, .. });
@@ -264,9 +264,9 @@ async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
 
     let (writes, reads) = (replica.clone(), replica.clone());
     let write = tokio::spawn(async move { allocate(&writes).await });
-    let read = tokio::spawn(async move { reads.read_anywhere(soon()).await.map(|_| ()) });
+    let read = tokio::spawn(async move { reads.read_anywhere(in_30s()).await.map(|_| ()) });
     sleep(Duration::from_millis(50)).await;
-    assert!(!write.is_finished() && !read.is_finished(), "they wait");
+    assert!(!write.is_finished() && !read.is_finished(), "both must wait");
     group.start(other).await;
     write.await.unwrap();
     read.await.unwrap().unwrap();
@@ -304,17 +304,17 @@ async fn many_concurrent_writes_use_several_clients_and_all_succeed() {
     let leader = group.leader().await;
     let follower = group.replica((leader + 1) % 3);
     let writers = Writers::start(&[follower], 3_000, 2);
-    let (firsts, writes) = writers.finish().await;
-    assert_once(firsts, writes);
+    let (first_ids, writes) = writers.finish().await;
+    assert_no_gaps(first_ids, writes);
 }
 
 #[tokio::test]
 async fn writes_beyond_the_limit_are_rejected_at_once() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
-    let left = (leader + 1) % 3;
-    crash_all_but(&mut group, left).await;
-    let replica = group.replica(left);
+    let survivor = (leader + 1) % 3;
+    crash_all_but(&mut group, survivor).await;
+    let replica = group.replica(survivor);
     let deadline = Instant::now() + Duration::from_secs(2);
     let writes = (0..PROPOSALS_IN_FLIGHT_MAX + 10).map(|_| replica.propose_anywhere(ids(), deadline));
     let outcomes = join_all(writes).await;
@@ -335,11 +335,11 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
     let follower = group.replica((leader + 1) % 3);
     let before = allocate(follower).await;
     group.ahead_ms.store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
-    let moved = group.replica(leader).propose(&ids(), None, soon()).await.unwrap();
-    assert_eq!(first(moved.outcome), before + COUNT);
+    let moved = group.replica(leader).propose(&ids(), None, in_30s()).await.unwrap();
+    assert_eq!(first_id(moved.outcome), before + COUNT);
     let idle = group
         .replica(leader)
-        .read(soon())
+        .read(in_30s())
         .await
         .unwrap()
         .clients_to_evict();
@@ -349,10 +349,10 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
         .await
         .unwrap();
     assert_eq!(
-        group.replica(leader).read(soon()).await.unwrap().counts().clients,
+        group.replica(leader).read(in_30s()).await.unwrap().counts().clients,
         0
     );
     assert_eq!(allocate(follower).await, before + 2 * COUNT);
-    let image = follower.read_anywhere(soon()).await.unwrap();
+    let image = follower.read_anywhere(in_30s()).await.unwrap();
     assert_eq!(image.counts().clients, 1, "registered again");
 }

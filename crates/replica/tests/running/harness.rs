@@ -31,6 +31,7 @@ pub(crate) struct Node {
     runtime: tokio::runtime::Runtime,
 }
 
+/// A test cluster. `listed` is its configured member list.
 pub(crate) struct Group {
     pub(crate) listed: Vec<MemberConfig>,
     host: Host,
@@ -49,9 +50,9 @@ pub(crate) struct Group {
     silenced: Option<(usize, std::net::TcpListener)>,
 }
 
-struct Ahead(Arc<AtomicU64>);
+struct ShiftedClock(Arc<AtomicU64>);
 
-impl Clock for Ahead {
+impl Clock for ShiftedClock {
     fn unix_ms(&self) -> u64 {
         SystemClock.unix_ms() + self.0.load(Ordering::Relaxed)
     }
@@ -62,9 +63,9 @@ impl Clock for Ahead {
 }
 
 /// TCP to replicas that are farther away: every dial takes this much longer.
-struct Far(Duration);
+struct SlowDials(Duration);
 
-impl Network for Far {
+impl Network for SlowDials {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Tcp.resolve(address)
     }
@@ -90,8 +91,8 @@ fn log() {
         .try_init();
 }
 
-/// A loopback host for one cluster alone, so that no other cluster and no outgoing connection can take one of
-/// its ports while a replica is down.
+/// A loopback address for one cluster alone, so that no other cluster and no outgoing connection can take one
+/// of its ports while a replica is down.
 struct Host {
     host: String,
     next_port: u16,
@@ -187,8 +188,8 @@ impl Group {
             ..ReplicaConfig::new(listed[index].name.clone(), listed.clone())
         };
         let disk = self.disks[&index].clone();
-        let clock = Ahead(Arc::clone(&self.ahead_ms));
-        let network = Far(self.dial_delay);
+        let clock = ShiftedClock(Arc::clone(&self.ahead_ms));
+        let network = SlowDials(self.dial_delay);
         let received = self.received.take();
         let is_silenced = self
             .silenced
@@ -213,12 +214,12 @@ impl Group {
                     inbox.write(inbox.offset(), piece.to_vec().into()).await.unwrap();
                 }
             }
-            let surroundings = NetworkAndClock {
+            let environment = NetworkAndClock {
                 network: Arc::new(network),
                 clock: Arc::new(clock),
             };
             let (config, listeners) = (config.checked().unwrap(), Listeners { liveness, peer });
-            let replica = Replica::start(config, Arc::clone(&store), listeners, surroundings).await;
+            let replica = Replica::start(config, Arc::clone(&store), listeners, environment).await;
             (replica, store)
         });
         let (replica, store) = start.await.unwrap();
@@ -241,8 +242,8 @@ impl Group {
         index
     }
 
-    /// Lists replica `index` on a host of its own, with the ports that it had. It listens there from its next
-    /// start on.
+    /// Moves replica `index` to a new host in the member list, with the same ports. It listens there from its
+    /// next start on.
     pub(crate) fn list_elsewhere(&mut self, index: usize) {
         let (host, listed) = (Host::new().host, &mut self.listed[index]);
         for address in [
@@ -257,7 +258,7 @@ impl Group {
     /// Crashes a replica. Its ports are free afterwards, so it can be restarted at once.
     pub(crate) fn crash(&mut self, index: usize) {
         let node = self.nodes.remove(&index).unwrap();
-        // Runtimes do not let async code wait for the end of another one.
+        // Use a thread, because tokio does not let async code wait for another runtime to shut down.
         let end = std::thread::spawn(move || node.runtime.shutdown_timeout(TIMEOUT));
         end.join().unwrap();
         drop((node.replica, node.store));
@@ -276,7 +277,7 @@ impl Group {
 
     pub(crate) async fn propose(&self, index: usize, command: Command) -> quorate_machine::Outcome {
         self.replica(index)
-            .propose(&command, None, soon())
+            .propose(&command, None, in_30s())
             .await
             .unwrap()
             .outcome
@@ -319,7 +320,7 @@ pub(crate) fn put_command(put: KvPut) -> Command {
     })
 }
 
-pub(crate) fn soon() -> Instant {
+pub(crate) fn in_30s() -> Instant {
     Instant::now() + TIMEOUT
 }
 

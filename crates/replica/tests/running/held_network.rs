@@ -37,7 +37,7 @@ struct Uplink {
 }
 
 impl Uplink {
-    /// When these bytes arrive, if `sender` uses this link.
+    /// Queues `bytes` and returns their arrival time, or `None` if `sender` does not use this link.
     fn enqueue(&mut self, sender: usize, bytes: usize) -> Option<Instant> {
         (sender == self.host).then(|| {
             let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);

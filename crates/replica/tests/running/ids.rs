@@ -4,13 +4,13 @@ use quorate_coordinator::{AllocId, CoordinatorReply};
 use quorate_machine::{Command, Reply};
 use quorate_replica::Replica;
 
-use crate::harness::{Group, soon};
+use crate::harness::{Group, in_30s};
 
 /// The size of the range that a request for one id reserves.
 const RANGE: u64 = 1_000;
 
 async fn take(replica: &Replica) -> u64 {
-    replica.take_ids(1, soon()).await.unwrap().unwrap()
+    replica.take_ids(1, in_30s()).await.unwrap().unwrap()
 }
 
 #[tokio::test]

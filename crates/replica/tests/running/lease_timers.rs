@@ -1,5 +1,5 @@
-//! When leases and sessions expire if replicas go silent or leaders keep changing. Whole clusters on a paused
-//! clock.
+//! Tests of when leases and sessions expire, on a paused clock. If an orphan grace period is set, a lease
+//! that was renewed through an unresponsive (silent) replica is extended by 30 s.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use quorate_machine::Command;
 use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{soon, until};
+use crate::harness::{in_30s, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -35,13 +35,13 @@ impl Cluster {
             lease: LEASE,
             ttl_s: TTL_S,
         });
-        let granted = replicas[0].propose_anywhere(grant, soon()).await;
+        let granted = replicas[0].propose_anywhere(grant, in_30s()).await;
         granted.unwrap().0.unwrap();
         Self { network, replicas }
     }
 
     async fn renew_at(&self, index: usize) -> bool {
-        let renewed = self.replicas[index].renew_kv_lease_by(CONNECTION, LEASE, soon());
+        let renewed = self.replicas[index].renew_kv_lease_by(CONNECTION, LEASE, in_30s());
         renewed.await.unwrap().is_some()
     }
 
@@ -62,7 +62,7 @@ impl Cluster {
         let leader = self.leader().await;
         let (_, next) = self.replicas[(leader + 1) % among].identity().unwrap();
         self.replicas[leader]
-            .transfer_leadership(Some(next), soon())
+            .transfer_leadership(Some(next), in_30s())
             .await
             .unwrap();
     }
@@ -111,14 +111,14 @@ async fn assert_expires(
 
 #[test]
 fn only_a_lease_kept_through_a_silent_replica_is_extended() {
-    // The policy, the replica that the holder renews at, the one that goes silent, and when the lease
-    // expires.
+    // Columns: the name, the orphan grace period, the replica that the holder renews at, the replica that
+    // goes silent, and the seconds until the lease expires.
     let cases = [
-        ("at a silent follower", GRACE, 2, 2, 40..=40),
-        ("at the silent leader", GRACE, 0, 0, 40..=42),
-        ("at another follower", GRACE, 1, 2, 10..=10),
-        ("at the leader", GRACE, 0, 2, 10..=10),
-        ("without the policy", None, 2, 2, 10..=10),
+        ("renewed at a silent follower", GRACE, 2, 2, 40..=40),
+        ("renewed at the silent leader", GRACE, 0, 0, 40..=42),
+        ("renewed at another follower", GRACE, 1, 2, 10..=10),
+        ("renewed at the healthy leader", GRACE, 0, 2, 10..=10),
+        ("no orphan grace period", None, 2, 2, 10..=10),
     ];
     for (name, grace, kept_at, silent, seconds) in cases {
         paused::run(async {
@@ -159,7 +159,7 @@ fn a_single_renewal_elsewhere_neither_ends_nor_repeats_the_extension() {
 }
 
 #[test]
-fn an_orphan_is_not_extended() {
+fn a_lease_whose_holder_disconnected_is_not_extended() {
     paused::run(async {
         let cluster = Cluster::start(GRACE).await;
         assert!(cluster.renew_at(1).await);
@@ -173,7 +173,7 @@ fn an_orphan_is_not_extended() {
             what: HolderEventKind::Disconnected(LEASE),
         };
         cluster.replicas[1]
-            .report_holder_event(broke, soon())
+            .report_holder_event(broke, in_30s())
             .await
             .unwrap();
         assert_expires("orphan", 1..=1, async || cluster.has_lease().await, async || {}).await;
@@ -220,7 +220,7 @@ fn repeated_elections_do_not_keep_a_session_alive() {
         };
         let sessions = cluster.replicas[0].sessions().unwrap();
         sessions
-            .open(worker, TTL_S * 1_000, soon())
+            .open(worker, TTL_S * 1_000, in_30s())
             .await
             .unwrap()
             .unwrap();

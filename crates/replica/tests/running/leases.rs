@@ -8,14 +8,14 @@ use quorate_machine::{Command, Rejection, Reply};
 use quorate_replica::Replica;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, soon};
+use crate::harness::{Group, TIMEOUT, in_30s};
 
 const TTL_S: u64 = 1;
 const TTL: Duration = Duration::from_secs(TTL_S);
 
 async fn grant(replica: &Replica, lease: i64) {
     let command = Command::Kv(KvCommand::GrantLease { lease, ttl_s: TTL_S });
-    let granted = replica.propose_anywhere(command, soon()).await.unwrap().0;
+    let granted = replica.propose_anywhere(command, in_30s()).await.unwrap().0;
     assert!(
         matches!(granted, Ok(Reply::Kv(KvReply::LeaseGranted { .. }))),
         "{granted:?}"
@@ -32,7 +32,7 @@ async fn put(replica: &Replica, key: &'static str, lease: i64) -> bool {
         success: vec![KvOp::Put(put)],
         ..KvTxn::default()
     });
-    match replica.propose_anywhere(command, soon()).await.unwrap().0 {
+    match replica.propose_anywhere(command, in_30s()).await.unwrap().0 {
         Ok(_) => true,
         Err(Rejection::Kv(KvRejection::LeaseNotFound { .. })) => false,
         other => panic!("{other:?}"),
@@ -44,17 +44,17 @@ async fn exists(replica: &Replica, key: &'static str) -> bool {
         key: Bytes::from_static(key.as_bytes()),
         ..KvRange::default()
     };
-    let image = replica.read_anywhere(soon()).await.unwrap();
+    let image = replica.read_anywhere(in_30s()).await.unwrap();
     image.kv_range(&range).unwrap().count == 1
 }
 
-async fn gone(replica: &Replica, key: &'static str) {
+async fn expired(replica: &Replica, key: &'static str) {
     let gone = async {
         while exists(replica, key).await {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(TIMEOUT, gone).await.expect("it runs out");
+    timeout(TIMEOUT, gone).await.expect("the lease expires");
 }
 
 #[tokio::test]
@@ -66,10 +66,10 @@ async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
         let begun = Instant::now();
         grant(replica, lease).await;
         put(replica, "a", lease).await;
-        gone(replica, "a").await;
+        expired(replica, "a").await;
         assert!(begun.elapsed() >= TTL, "{:?}", begun.elapsed());
-        assert_eq!(replica.renew_kv_lease(lease, soon()).await.unwrap(), None);
-        assert_eq!(replica.kv_lease_time(lease, soon()).await.unwrap(), None);
+        assert_eq!(replica.renew_kv_lease(lease, in_30s()).await.unwrap(), None);
+        assert_eq!(replica.kv_lease_time(lease, in_30s()).await.unwrap(), None);
     }
 }
 
@@ -85,10 +85,10 @@ async fn a_new_cluster_grants_leases_even_if_a_founder_is_silent() {
 }
 
 /// Renews the lease `renewals` times at `replica`. Returns false if it has expired, which must not be early.
-async fn keep(replica: &Replica, lease: i64, renewals: usize, since: &mut Instant) -> bool {
+async fn renew_n(replica: &Replica, lease: i64, renewals: usize, since: &mut Instant) -> bool {
     for _ in 0..renewals {
         let begun = Instant::now();
-        match replica.renew_kv_lease(lease, soon()).await.unwrap() {
+        match replica.renew_kv_lease(lease, in_30s()).await.unwrap() {
             Some(time) => {
                 assert_eq!(time.ttl_s, TTL_S);
                 assert!(time.left <= TTL);
@@ -97,7 +97,7 @@ async fn keep(replica: &Replica, lease: i64, renewals: usize, since: &mut Instan
             None => {
                 assert!(
                     since.elapsed() >= TTL,
-                    "it ended {:?} after a renewal",
+                    "the lease ended {:?} after a renewal",
                     since.elapsed()
                 );
                 return false;
@@ -119,21 +119,21 @@ async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
     let mut since = begun;
     // If the machine stalls for longer than the TTL, the lease may expire, and the test ends early.
     for index in [others[0], leader, others[1]] {
-        if !keep(group.replica(index), 7, 10, &mut since).await {
+        if !renew_n(group.replica(index), 7, 10, &mut since).await {
             return;
         }
     }
     group.crash(leader);
     for index in others {
-        if !keep(group.replica(index), 7, 10, &mut since).await {
+        if !renew_n(group.replica(index), 7, 10, &mut since).await {
             return;
         }
     }
-    assert!(begun.elapsed() > 2 * TTL, "it would have run out");
+    assert!(begun.elapsed() > 2 * TTL, "the lease outlived its TTL");
     group.start(leader).await;
     let ready = timeout(TIMEOUT, group.replica(leader).ready()).await;
     ready.expect("ready in time").unwrap();
-    if keep(group.replica(leader), 7, 10, &mut since).await {
+    if renew_n(group.replica(leader), 7, 10, &mut since).await {
         let lives = exists(group.replica(leader), "a").await;
         assert!(lives || since.elapsed() >= TTL);
     }
@@ -148,7 +148,7 @@ async fn a_new_leader_restarts_every_lease_timer_and_expires_the_lease() {
     put(group.replica(leader), "a", 7).await;
     group.crash(leader);
     let crashed = Instant::now();
-    gone(group.replica(other), "a").await;
+    expired(group.replica(other), "a").await;
     // The timer started no earlier than the new leader's term.
     assert!(crashed.elapsed() >= TTL);
 }
@@ -161,12 +161,12 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
     grant(replica, 7).await;
     sleep(TTL / 2).await;
     let revoke = Command::Kv(KvCommand::RevokeLease { lease: 7 });
-    // It may have expired, if the machine stalled.
-    let _ = replica.propose_anywhere(revoke, soon()).await.unwrap();
+    // The lease may have expired already, if the machine stalled.
+    let _ = replica.propose_anywhere(revoke, in_30s()).await.unwrap();
     let begun = Instant::now();
     grant(replica, 7).await;
     put(replica, "a", 7).await;
-    gone(replica, "a").await;
+    expired(replica, "a").await;
     assert!(begun.elapsed() >= TTL);
 }
 
@@ -177,7 +177,7 @@ async fn batched_lease_requests_each_get_their_own_result() {
     let replica = group.replica((leader + 1) % 3);
     grant(replica, 1).await;
     let begun = Instant::now();
-    let renew = |lease| async move { (lease, replica.renew_kv_lease(lease, soon()).await.unwrap()) };
+    let renew = |lease| async move { (lease, replica.renew_kv_lease(lease, in_30s()).await.unwrap()) };
     let results = futures_util::future::join_all((0..500).map(|number| renew(number % 3))).await;
     for (lease, time) in results {
         match lease {

@@ -7,7 +7,7 @@ use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
-use crate::harness::{Group, put_command, soon, until};
+use crate::harness::{Group, put_command, in_30s, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -22,14 +22,14 @@ pub(crate) fn large_entry() -> Command {
 }
 
 #[tokio::test]
-async fn the_log_is_cut_every_64_mib_and_the_last_64_stay() {
+async fn the_log_is_purged_every_64_mib_and_the_last_64_mib_are_kept() {
     let group = Group::started(1).await;
     let (replica, command) = (group.replica(0), large_entry());
     let write_64_mib = async || {
         for _ in 0..63 {
-            replica.propose(&command, None, soon()).await.unwrap();
+            replica.propose(&command, None, in_30s()).await.unwrap();
         }
-        replica.propose(&command, None, soon()).await.unwrap().index
+        replica.propose(&command, None, in_30s()).await.unwrap().index
     };
 
     let first = write_64_mib().await;
@@ -59,10 +59,10 @@ fn a_snapshot_does_not_lower_a_purge_that_waits_for_a_follower() {
         // The entries in flight to this follower keep the leader from purging.
         network.hold(|flow| flow.caller == 0 && flow.callee == 2);
         let small = Command::from(AllocId { count: 1 });
-        join_all((0..400).map(|_| leader.propose(&small, None, soon()))).await;
+        join_all((0..400).map(|_| leader.propose(&small, None, in_30s()))).await;
         let (large, mut indexes) = (large_entry(), Vec::new());
         for _ in 0..128 {
-            indexes.push(leader.propose(&large, None, soon()).await.unwrap().index);
+            indexes.push(leader.propose(&large, None, in_30s()).await.unwrap().index);
         }
         until("a second snapshot", || {
             leader.status().snapshot.filter(|at| *at >= indexes[127])

@@ -2,29 +2,29 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod batching;
-mod behind;
-mod congested;
-mod contact;
-mod copies;
-mod deposed;
+mod cluster_basics;
+mod congested_link;
+mod copied_data_dirs;
+mod deposed_leader;
 mod etcd_membership;
 mod formation;
 mod forward;
-mod group;
 mod harness;
-mod held_network;
+mod held_network; // Helper: an in-memory network whose traffic a test can block.
 mod ids;
+mod lagging_follower;
+mod leader_contact;
 mod lease_timers;
 mod leases;
 mod log_size;
 mod members;
-mod order;
-mod paused;
+mod paused; // Helper: clusters on a paused clock.
 mod planning;
-mod pods;
+mod pods; // Helper: a simulated Kubernetes StatefulSet.
+mod proposal_order;
 mod reads;
 mod relocation;
-mod silent;
 mod slow_disks;
-mod stale_names;
+mod stale_dns;
 mod timestamps;
+mod unresponsive_leader;

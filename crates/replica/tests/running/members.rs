@@ -1,4 +1,4 @@
-//! Membership changes at any replica: forwarded, of the leader itself, and without a leader.
+//! Tests of membership changes: forwarded by a follower, removing the leader, and without a leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, soon, until};
+use crate::harness::{Group, TIMEOUT, in_30s, until};
 
 fn change(promote: &[NodeId], remove: &[NodeId], force: bool) -> MemberChange {
     MemberChange {
@@ -44,7 +44,7 @@ pub(crate) async fn linked(group: &Group) {
 
 /// Waits until replica `index` is a learner.
 async fn joined(group: &Group, index: usize) -> NodeId {
-    until("it joins", || group.replica(index).identity()).await;
+    until("the replica joins", || group.replica(index).identity()).await;
     node(group, index)
 }
 
@@ -52,14 +52,14 @@ async fn joined(group: &Group, index: usize) -> NodeId {
 async fn promoted(group: &Group, at: usize, request: &MemberChange) -> Vec<(Member, bool)> {
     let promoted = async {
         loop {
-            match group.replica(at).change_members_anywhere(request, soon()).await {
+            match group.replica(at).change_members_anywhere(request, in_30s()).await {
                 Ok(members) => return members,
                 Err(MemberError::Behind { .. }) => sleep(Duration::from_millis(5)).await,
                 Err(error) => panic!("{error}"),
             }
         }
     };
-    timeout(TIMEOUT, promoted).await.expect("it catches up")
+    timeout(TIMEOUT, promoted).await.expect("learner catches up")
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn a_change_through_a_follower_reaches_every_replica() {
         let replica = group.replica(follower).clone();
         async move {
             replica
-                .change_members_anywhere(&request, soon())
+                .change_members_anywhere(&request, in_30s())
                 .await
                 .unwrap_err()
         }
@@ -87,7 +87,7 @@ async fn a_change_through_a_follower_reaches_every_replica() {
     );
     assert_eq!(
         rejection(change(&[new], &[], false)).await,
-        MemberError::Even { voters: 4 }
+        MemberError::Even { voters: 4 } // An even number of voters needs `force`.
     );
 
     let members = promoted(&group, follower, &change(&[new], &[], true)).await;
@@ -97,20 +97,20 @@ async fn a_change_through_a_follower_reaches_every_replica() {
     let again = promoted(&group, other, &change(&[new], &[], true)).await;
     assert_eq!(again, members);
     for index in 0..4 {
-        group.replica(index).read_anywhere(soon()).await.unwrap();
+        group.replica(index).read_anywhere(in_30s()).await.unwrap();
         let known = group.replica(index).committed_members().await.unwrap();
         assert_eq!(known, members, "at {index}");
     }
 
     // A replica can forward its own removal.
-    let leaves = node(&group, other);
+    let removed = node(&group, other);
     let members = group
         .replica(other)
-        .change_members_anywhere(&change(&[], &[leaves], true), soon())
+        .change_members_anywhere(&change(&[], &[removed], true), in_30s())
         .await
         .unwrap();
     assert_eq!(ids(&members, true).len(), 3);
-    assert!(members.iter().all(|(member, _)| member.node != leaves));
+    assert!(members.iter().all(|(member, _)| member.node != removed));
 }
 
 #[tokio::test]
@@ -120,18 +120,18 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
         linked(&group).await;
         let leader = group.leader().await;
         let target = if at_the_leader { leader } else { (leader + 1) % 3 };
-        let leaves = node(&group, leader);
+        let removed = node(&group, leader);
         let members = group
             .replica(target)
-            .change_members_anywhere(&change(&[], &[leaves], true), soon())
+            .change_members_anywhere(&change(&[], &[removed], true), in_30s())
             .await
             .unwrap();
         assert_eq!(ids(&members, true).len(), 2);
-        assert!(members.iter().all(|(member, _)| member.node != leaves));
+        assert!(members.iter().all(|(member, _)| member.node != removed));
         let rest = (leader + 1) % 3;
         let write = Command::from(AllocId { count: 1 });
-        let (outcome, _) = group.replica(rest).propose_anywhere(write, soon()).await.unwrap();
-        assert!(outcome.is_ok(), "the others go on");
+        let (outcome, _) = group.replica(rest).propose_anywhere(write, in_30s()).await.unwrap();
+        assert!(outcome.is_ok(), "the remaining replicas accept writes");
     }
 }
 
@@ -143,7 +143,7 @@ async fn all_voters_are_replaced_in_one_request() {
         let index = group.join().await;
         let new = joined(&group, index).await;
         // A learner that has applied its own admission knows all members.
-        group.replica(index).read_anywhere(soon()).await.unwrap();
+        group.replica(index).read_anywhere(in_30s()).await.unwrap();
         linked(&group).await;
 
         let members = promoted(&group, index, &change(&[new], &old, false)).await;
@@ -162,14 +162,14 @@ async fn all_voters_are_replaced_in_one_request() {
 async fn without_a_majority_a_change_fails_at_its_deadline() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
-    let left = (leader + 1) % 3;
-    let leaves = node(&group, leader);
+    let survivor = (leader + 1) % 3;
+    let removed = node(&group, leader);
     group.crash(leader);
     group.crash((leader + 2) % 3);
     let deadline = Instant::now() + Duration::from_millis(300);
-    let replica = group.replica(left);
+    let replica = group.replica(survivor);
     let error = replica
-        .change_members_anywhere(&change(&[], &[leaves], true), deadline)
+        .change_members_anywhere(&change(&[], &[removed], true), deadline)
         .await
         .unwrap_err();
     assert!(
@@ -178,7 +178,7 @@ async fn without_a_majority_a_change_fails_at_its_deadline() {
     );
     assert!(
         Instant::now() >= deadline,
-        "it must wait for a leader until the deadline"
+        "the change must wait for a leader until the deadline"
     );
     let known = replica.committed_members().await.unwrap();
     assert_eq!(known.len(), 3, "nothing was decided");
@@ -197,7 +197,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
         });
         let (outcome, _) = group
             .replica(leader)
-            .propose_anywhere(command, soon())
+            .propose_anywhere(command, in_30s())
             .await
             .unwrap();
         let Ok(Reply::Kv(KvReply::PendingMemberChanged { node, existed: false })) = outcome else {
@@ -211,14 +211,14 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
     let replica = group.replica(leader).clone();
     timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
     let removal = change(&[], &reserved[2..], false);
-    replica.change_members_anywhere(&removal, soon()).await.unwrap();
+    replica.change_members_anywhere(&removal, in_30s()).await.unwrap();
     for node in &reserved[..2] {
         let index = group.join().await;
         assert_eq!(joined(&group, index).await, *node);
     }
     let completed = async {
         while !replica
-            .read_anywhere(soon())
+            .read_anywhere(in_30s())
             .await
             .unwrap()
             .pending_members()

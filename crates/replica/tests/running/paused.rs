@@ -1,4 +1,4 @@
-//! Whole clusters on a paused clock, over a network that a test can hold.
+//! Helpers that start whole clusters on a paused clock, over a network whose traffic a test can block.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use quorate_types::MemberName;
 use tokio::time::sleep;
 
-use crate::harness::{soon, until};
+use crate::harness::{in_30s, until};
 use crate::held_network::HeldNetwork;
 
 /// Runs `test` on one thread, with a paused clock and seeded randomness.
@@ -65,7 +65,7 @@ async fn elect_first(replicas: Vec<Replica>) -> Vec<Replica> {
     if first != 0 {
         let (_, node) = replicas[0].identity().unwrap();
         replicas[first]
-            .transfer_leadership(Some(node), soon())
+            .transfer_leadership(Some(node), in_30s())
             .await
             .unwrap();
     }

@@ -11,7 +11,7 @@ use quorate_machine::{Command, Image, Reply};
 use quorate_types::limits::SESSION_TTL_MS_MAX;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, soon};
+use crate::harness::{Group, TIMEOUT, in_30s};
 
 const KIND: WorkKind = WorkKind::DataChannel;
 
@@ -68,16 +68,16 @@ fn session(image: &Image, name: &str) -> Option<Session> {
 /// Acts as the worker: reports each of its assignments as held or released.
 async fn acknowledge(group: &Group, name: &str) {
     let leader = group.leader().await;
-    let image = group.replica(leader).read(soon()).await.unwrap();
+    let image = group.replica(leader).read(in_30s()).await.unwrap();
     let Some(session) = session(&image, name) else {
         return;
     };
-    let Some(worker) = session.work_as else { return };
+    let Some(worker_id) = session.work_as else { return };
     let status = |release, generation| match release {
         true => WorkStatus::Released,
         false => WorkStatus::Held { generation },
     };
-    let reports = image.assignments(worker).map(|assignment| WorkReport {
+    let reports = image.assignments(worker_id).map(|assignment| WorkReport {
         work: assignment.work,
         status: status(assignment.release, assignment.generation),
     });
@@ -97,7 +97,7 @@ async fn wait_for_channels(group: &Group, want: &[(&str, u64)]) {
                 acknowledge(group, name).await;
             }
             let leader = group.leader().await;
-            let image = group.replica(leader).read(soon()).await.unwrap();
+            let image = group.replica(leader).read(in_30s()).await.unwrap();
             let count = |name: &str| Some(image.worker(session(&image, name)?.work_as?)?.load(KIND).count);
             if want.iter().all(|(name, channels)| count(name) == Some(*channels)) {
                 return;
@@ -122,7 +122,7 @@ async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
     wait_for_channels(&group, &[("d1", 3), ("d2", 3)]).await;
 
     let leader = group.leader().await;
-    let image = group.replica(leader).read(soon()).await.unwrap();
+    let image = group.replica(leader).read(in_30s()).await.unwrap();
     let dying = session(&image, "d1").unwrap();
     group.crash(leader);
     let leader = group.leader().await;
@@ -134,13 +134,13 @@ async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
     group.propose(leader, Command::from(close)).await.unwrap();
     wait_for_channels(&group, &[("d2", 6)]).await;
     println!(
-        "all channels of a dead worker had another after {:?}",
+        "all channels of a dead worker were reassigned after {:?}",
         begun.elapsed()
     );
 
     create(&group, "d").await;
     wait_for_channels(&group, &[("d2", 8)]).await;
-    let image = group.replica(leader).read(soon()).await.unwrap();
+    let image = group.replica(leader).read(in_30s()).await.unwrap();
     image.audit().unwrap();
     assert_eq!(image.unassigned_work(KIND).count(), 0);
     assert_eq!(image.jobs().count(), 0);

@@ -17,7 +17,7 @@ use tokio::io::duplex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, soon, until};
+use crate::harness::{database, in_30s, until};
 use crate::paused::store;
 
 pub(crate) const SERVICE: &str = "peers.svc";
@@ -33,7 +33,7 @@ pub(crate) struct Net {
     pub(crate) dropped: BTreeSet<(IpAddr, IpAddr)>,
     /// The source of all connections, as behind a NAT gateway.
     pub(crate) source: Option<IpAddr>,
-    /// A dial to any other address hangs.
+    /// The addresses that pods have now. A dial to any other address hangs.
     live: BTreeSet<IpAddr>,
     listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<Stream>>,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Net {
 #[derive(Default)]
 pub(crate) struct Pods {
     net: Arc<Mutex<Net>>,
-    /// The replicas have a plain list instead of `peers_dns`.
+    /// If true, the replicas have a static member list instead of `peers_dns`.
     pub(crate) is_plain_list: bool,
     pub(crate) ips: BTreeMap<usize, IpAddr>,
     allocated: u8,
@@ -73,7 +73,7 @@ impl Pods {
         sleep(Duration::from_secs(2)).await;
         if size > 3 {
             self.replica(0)
-                .change_members_anywhere(&change, soon())
+                .change_members_anywhere(&change, in_30s())
                 .await
                 .unwrap();
         }
@@ -131,8 +131,8 @@ impl Pods {
         };
         let store = store(self.disks.entry(slot).or_default());
         let clock = Arc::new(SystemClock);
-        let surroundings = NetworkAndClock { network, clock };
-        let replica = Replica::start(config.checked().unwrap(), store, listeners, surroundings).await;
+        let environment = NetworkAndClock { network, clock };
+        let replica = Replica::start(config.checked().unwrap(), store, listeners, environment).await;
         self.replicas.insert(slot, replica);
     }
 
@@ -183,7 +183,7 @@ impl Pods {
     pub(crate) async fn write(&self, ordinal: usize, name: &str) {
         let written = self
             .replica(ordinal)
-            .propose_anywhere(database(name), soon())
+            .propose_anywhere(database(name), in_30s())
             .await;
         written.unwrap().0.unwrap();
     }

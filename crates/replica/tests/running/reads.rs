@@ -9,7 +9,7 @@ use quorate_store::{MemoryDisk, Vote};
 use quorate_types::Term;
 use tokio::time::{Instant, timeout};
 
-use crate::harness::{Group, TIMEOUT, soon};
+use crate::harness::{Group, TIMEOUT, in_30s};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -20,7 +20,7 @@ const GRANT: Command = Command::Kv(KvCommand::GrantLease {
     ttl_s: TTL_S,
 });
 
-fn shortly() -> Instant {
+fn in_200ms() -> Instant {
     Instant::now() + Duration::from_millis(200)
 }
 
@@ -28,17 +28,17 @@ async fn assert_all_serve(group: &Group) {
     let writer = group.replica(group.leader().await);
     for node in group.nodes.values() {
         let replica = &node.replica;
-        // Rejected from the second time on, but an entry all the same.
-        let (_, written) = writer.propose_anywhere(GRANT, soon()).await.unwrap();
-        let image = replica.read_anywhere(soon()).await.unwrap();
+        // A repeated grant is rejected, but it still appends a log entry.
+        let (_, written) = writer.propose_anywhere(GRANT, in_30s()).await.unwrap();
+        let image = replica.read_anywhere(in_30s()).await.unwrap();
         assert!(image.position() >= Some(written));
 
         let begun = Instant::now();
-        let time = replica.renew_kv_lease(LEASE, soon()).await.unwrap().unwrap();
-        // The wire has whole milliseconds.
+        let time = replica.renew_kv_lease(LEASE, in_30s()).await.unwrap().unwrap();
+        // The peer protocol rounds the remaining time down to whole milliseconds.
         let slack = begun.elapsed() + Duration::from_millis(1);
         assert!(time.left + slack >= Duration::from_secs(TTL_S), "{time:?}");
-        assert_eq!(replica.renew_kv_lease(LEASE + 1, soon()).await.unwrap(), None);
+        assert_eq!(replica.renew_kv_lease(LEASE + 1, in_30s()).await.unwrap(), None);
     }
 }
 
@@ -64,8 +64,8 @@ async fn a_leader_without_followers_confirms_nothing() {
         group.crash(follower);
     }
     let replica = group.replica(leader);
-    assert!(replica.renew_kv_lease(LEASE, shortly()).await.is_err());
-    assert!(replica.read_anywhere(shortly()).await.is_err());
+    assert!(replica.renew_kv_lease(LEASE, in_200ms()).await.is_err());
+    assert!(replica.read_anywhere(in_200ms()).await.is_err());
 }
 
 /// Whether a follower serves a read and a renewal when it has saved a vote for another candidate, and the
@@ -76,10 +76,10 @@ fn serves_after_voting() -> [bool; 2] {
         let (network, profiles) = (HeldNetwork::new(), [Profile::Zone; 3]);
         let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let (follower, store) = (&replicas[1], &stores[1]);
-        follower.propose_anywhere(GRANT, soon()).await.unwrap().0.unwrap();
+        follower.propose_anywhere(GRANT, in_30s()).await.unwrap().0.unwrap();
         let serves = async || {
-            let read = follower.read_anywhere(shortly()).await;
-            let renewed = follower.renew_kv_lease(LEASE, shortly()).await;
+            let read = follower.read_anywhere(in_200ms()).await;
+            let renewed = follower.renew_kv_lease(LEASE, in_200ms()).await;
             [read.is_ok(), renewed.is_ok()]
         };
         assert_eq!(serves().await, [true, true], "before the vote");

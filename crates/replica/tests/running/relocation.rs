@@ -4,7 +4,7 @@ use quorate_replica::{MemberChange, MemberError, Relocation};
 use quorate_types::NodeId;
 use tokio::time::timeout;
 
-use crate::harness::{Group, TIMEOUT, database, soon, until};
+use crate::harness::{Group, TIMEOUT, database, in_30s, until};
 use crate::members::{linked, node};
 
 /// Asks replica `at` to change the address of `node` to the listed address of replica `index`.
@@ -17,7 +17,7 @@ async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<
         }),
         ..MemberChange::default()
     };
-    let members = group.replica(at).change_members_anywhere(&change, soon()).await?;
+    let members = group.replica(at).change_members_anywhere(&change, in_30s()).await?;
     let (member, is_voter) = members.iter().find(|(member, _)| member.node == node).unwrap();
     assert!(is_voter);
     assert_eq!(member.peer_address, listed.peer_address);
@@ -27,12 +27,12 @@ async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<
 }
 
 /// Checks that replica `index` becomes ready, and serves a write and a read.
-async fn takes_part(group: &Group, index: usize, name: &str) {
+async fn assert_serves(group: &Group, index: usize, name: &str) {
     let replica = group.replica(index);
     timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
-    let (outcome, _) = replica.propose_anywhere(database(name), soon()).await.unwrap();
+    let (outcome, _) = replica.propose_anywhere(database(name), in_30s()).await.unwrap();
     outcome.unwrap();
-    replica.read_anywhere(soon()).await.unwrap();
+    replica.read_anywhere(in_30s()).await.unwrap();
     linked(group).await;
 }
 
@@ -47,17 +47,17 @@ async fn a_follower_moves_under_one_leader_whether_it_is_started_first_or_last()
     group.crash(first);
     group.start(first).await;
     update(&group, last, ids.0, first).await.unwrap();
-    takes_part(&group, first, "first").await;
+    assert_serves(&group, first, "first").await;
 
     group.list_elsewhere(last);
     update(&group, first, ids.1, last).await.unwrap();
     group.crash(last);
     group.start(last).await;
-    takes_part(&group, last, "last").await;
+    assert_serves(&group, last, "last").await;
 
-    // The two that moved find each other.
+    // The two replicas that moved must find each other and form a majority.
     group.crash(leader);
-    let write = group.replica(first).propose_anywhere(database("both"), soon());
+    let write = group.replica(first).propose_anywhere(database("both"), in_30s());
     write.await.unwrap().0.unwrap();
 }
 
@@ -71,19 +71,19 @@ async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_t
     update(&group, contact, node(&group, old), old).await.unwrap();
     assert_ne!(group.leader().await, old);
 
-    // It still runs at its old address, and its links are up. That must not count as reachable.
-    let stays = group.listed[second].clone();
+    // The old leader still runs at its old address, with its links up. It must not count as reachable.
+    let original = group.listed[second].clone();
     group.list_elsewhere(second);
     let rejected = update(&group, contact, node(&group, second), second).await;
     assert!(
         matches!(rejected, Err(MemberError::QuorumAtRisk { reachable: 1, .. })),
         "{rejected:?}"
     );
-    group.listed[second] = stays;
+    group.listed[second] = original;
 
     group.crash(old);
     group.start(old).await;
-    takes_part(&group, old, "moved").await;
+    assert_serves(&group, old, "moved").await;
 }
 
 #[tokio::test]

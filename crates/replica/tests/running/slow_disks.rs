@@ -8,12 +8,12 @@ use quorate_replica::{ChangeReason, Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, soon, until};
+use crate::harness::{database, in_30s, until};
 use crate::held_network::HeldNetwork;
 use crate::log_size::large_entry;
 use crate::paused;
 
-/// Longer than ten election timeouts, and than the stall that makes a leader compare disks.
+/// A slow sync: over ten election timeouts, and long enough that a leader looks for a faster follower.
 const SYNC: Duration = Duration::from_secs(3);
 /// Less than any slow sync in these tests.
 const AT_ONCE: Duration = Duration::from_millis(50);
@@ -25,7 +25,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// The first replica leads.
+    /// Starts a cluster in which the first replica leads.
     async fn start(size: usize) -> Self {
         let network = HeldNetwork::new();
         let disks: Vec<_> = (0..size).map(|_| MemoryDisk::new()).collect();
@@ -112,10 +112,10 @@ fn a_failed_leader_is_replaced_while_all_disks_are_slow() {
                 false => cluster.replicas[0].stop().await,
             }
             cluster.write(1, "after").await;
-            let image = cluster.replicas[2].read_anywhere(soon()).await.unwrap();
+            let image = cluster.replicas[2].read_anywhere(in_30s()).await.unwrap();
             assert!(image.has_database("before") && image.has_database("after"));
             let elections = cluster.term() - term;
-            assert!((1..=2).contains(&elections), "{elections} among {size}");
+            assert!((1..=2).contains(&elections), "{elections} terms, {size} nodes");
         });
     }
 }
@@ -127,7 +127,7 @@ fn leadership_is_transferred_while_all_disks_are_slow() {
         let term = cluster.term();
         cluster.slow_down_all();
         cluster.replicas[0]
-            .transfer_leadership(None, soon())
+            .transfer_leadership(None, in_30s())
             .await
             .unwrap();
         cluster.write(0, "after").await;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::harness::{Group, TIMEOUT, soon, until};
+use crate::harness::{Group, TIMEOUT, in_30s, until};
 use quorate_replica::{ClockApart, NoTimestamps, Replica, Unavailable};
 use quorate_types::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
@@ -13,7 +13,7 @@ const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// Allocates timestamps at one replica.
 async fn take(replica: &Replica, counts: &[u32]) -> Result<Vec<Timestamp>, Unavailable> {
-    let taken = replica.take_timestamps(counts, soon()).await?;
+    let taken = replica.take_timestamps(counts, in_30s()).await?;
     Ok(taken.expect("the clock is right"))
 }
 
@@ -56,7 +56,7 @@ async fn a_follower_issues_none_and_names_the_leader() {
 struct Shared {
     replicas: Mutex<Vec<Replica>>,
     /// Every timestamp returned so far is below this.
-    floor: AtomicU64,
+    bound: AtomicU64,
     responses: AtomicU64,
     done: AtomicBool,
 }
@@ -70,13 +70,13 @@ async fn keep_taking(shared: Arc<Shared>, count: u32) {
             let replicas = shared.replicas.lock().unwrap();
             replicas[at % replicas.len()].clone()
         };
-        let floor = shared.floor.load(Ordering::SeqCst);
+        let bound = shared.bound.load(Ordering::SeqCst);
         let deadline = Instant::now() + Duration::from_millis(500);
         match replica.take_timestamps(&[count, 1], deadline).await {
             Ok(Ok(firsts)) => {
-                assert!(firsts[0].0 >= floor, "{} after {floor}", firsts[0]);
+                assert!(firsts[0].0 >= bound, "{} after {bound}", firsts[0]);
                 assert!(firsts[1].0 >= firsts[0].0 + u64::from(count));
-                shared.floor.fetch_max(firsts[1].0 + 1, Ordering::SeqCst);
+                shared.bound.fetch_max(firsts[1].0 + 1, Ordering::SeqCst);
                 shared.responses.fetch_add(1, Ordering::SeqCst);
             }
             Err(_) => {
@@ -94,38 +94,38 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
     let replicas = |group: &Group| group.nodes.values().map(|node| node.replica.clone()).collect();
     let shared = Arc::new(Shared {
         replicas: Mutex::new(replicas(&group)),
-        floor: AtomicU64::new(0),
+        bound: AtomicU64::new(0),
         responses: AtomicU64::new(0),
         done: AtomicBool::new(false),
     });
     let clients: Vec<_> = (0..8)
         .map(|client| tokio::spawn(keep_taking(Arc::clone(&shared), 1 + client * 999)))
         .collect();
-    let more = async || {
+    let await_responses = async || {
         let before = shared.responses.load(Ordering::SeqCst);
         let is_enough = || shared.responses.load(Ordering::SeqCst) >= before + 200;
         until("more responses", || is_enough().then_some(())).await;
     };
-    more().await;
+    await_responses().await;
     for round in 0..6 {
         let leader = group.leader().await;
         if round % 3 == 2 {
-            // A failed one changes nothing.
-            let _ = group.replica(leader).transfer_leadership(None, soon()).await;
-            more().await;
+            // A failed transfer changes nothing.
+            let _ = group.replica(leader).transfer_leadership(None, in_30s()).await;
+            await_responses().await;
             continue;
         }
         group.crash(leader);
         let crashed = Instant::now();
-        more().await;
-        println!("round {round}: 200 more after {:?}", crashed.elapsed());
+        await_responses().await;
+        println!("round {round}: 200 more responses after {:?}", crashed.elapsed());
         group.start(leader).await;
         group.replica(leader).ready().await.unwrap();
         *shared.replicas.lock().unwrap() = replicas(&group);
     }
     shared.done.store(true, Ordering::Release);
     for client in clients {
-        timeout(TIMEOUT, client).await.expect("it ends").unwrap();
+        timeout(TIMEOUT, client).await.expect("client ends").unwrap();
     }
 }
 
@@ -144,7 +144,7 @@ async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
     );
 
     group.ahead_ms.store(2 * YEAR_MS, Ordering::Relaxed);
-    let error = replica.take_timestamps(&[1], soon()).await.unwrap().unwrap_err();
+    let error = replica.take_timestamps(&[1], in_30s()).await.unwrap().unwrap_err();
     assert!(
         matches!(error, NoTimestamps::Clock(ClockApart::Ahead { days: 729..=730 })),
         "{error:?}"

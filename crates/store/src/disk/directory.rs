@@ -37,8 +37,8 @@ pub(super) struct Directory {
 #[derive(Debug)]
 pub(super) struct Lock(File);
 
-/// A killed replica holds its lock until the kernel has freed its memory, and the restart may come before
-/// that.
+/// How long to wait for the lock of an exited process. A killed replica holds its lock until the kernel has
+/// freed its memory, and the restart may come before that.
 const DEAD_HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -43,7 +43,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn facts(&self) -> StoreMetadata {
+    pub(super) fn metadata(&self) -> StoreMetadata {
         self.metadata
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

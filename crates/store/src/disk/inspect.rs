@@ -3,8 +3,8 @@
 //! If the last chunk ends within a record, raft-log assumes an unfinished write and truncates it. If that
 //! chunk lacks a complete first record, raft-log deletes it. After a crash this is correct, because the
 //! record was never acknowledged. But a flipped bit in a type, length or flag can look the same, and an
-//! acknowledged record would then be lost silently. So a tail counts as an unfinished write only if all of
-//! these hold:
+//! acknowledged record would then be lost silently. So the end of a chunk counts as an unfinished write only
+//! if all of these hold:
 //!
 //! - The rest of the file is zeros, or zeros from a sector boundary on, or a record that extends past the end
 //!   of the file and that no single flipped bit would complete. (After a crash, ext4 can leave a file with
@@ -45,7 +45,7 @@ const BEGINNING_LOST: &str = "its beginning is missing, although this replica ha
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
 pub(super) struct Inspected {
-    /// The initial view for the running store. Its tail has every entry of the last chunk.
+    /// The initial view for the running store. Its in-memory tail has every entry of the last chunk.
     pub(super) view: LogView,
     pub(super) bytes: u64,
     /// An unfinished write, to be truncated before raft-log opens the log.
@@ -215,16 +215,16 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), 
     if left > RECORD_BYTES_MAX {
         return Err(undecodable());
     }
-    let mut end = vec![0; usize::try_from(left).unwrap_or(usize::MAX)];
-    file.read_exact_at(&mut end, offset).map_err(io_error)?;
+    let mut rest = vec![0; usize::try_from(left).unwrap_or(usize::MAX)];
+    file.read_exact_at(&mut rest, offset).map_err(io_error)?;
     if error.kind() != io::ErrorKind::UnexpectedEof {
         let lost = usize::try_from(missing).unwrap_or(0);
-        return match lacks_only_its_last_bytes(&end, lost) {
+        return match lacks_only_its_last_bytes(&rest, lost) {
             true => Ok(()),
             false => Err(undecodable()),
         };
     }
-    if is_one_flip_away(&mut end) {
+    if is_one_flip_away(&mut rest) {
         let what = "a flipped bit makes its last record look unfinished";
         return Err(chunk.damaged(offset, what));
     }

@@ -6,7 +6,7 @@
 //!
 //! Only reads of entries that have left the in-memory tail come here. The tail is at least as large as a
 //! chunk, so those entries are all in closed chunks. This matters because raft-log serves entries of the open
-//! chunk only from its cache, and may have evicted one whose position is below that of a truncated entry
+//! chunk only from its cache, and may have evicted an entry whose position is below that of a truncated entry
 //! (older entries from a later leader). raft-log's cache is therefore disabled.
 
 use std::io;
@@ -123,9 +123,9 @@ impl DiskLog {
                 self.log.purge(LogPosition(*upto))
             }
             Write::Restart { at, keep } => {
-                // raft-log keeps the greater of its last position and the purged one. An uncommitted tail
-                // from a later term would remain its last position, at an index that the next append does not
-                // follow.
+                // Truncate first, because raft-log keeps the greater of its last and its purged position. An
+                // uncommitted entry of a later term would stay last, and the next append would not follow its
+                // index.
                 let last = self.log.log_state().last().map(|last| last.0);
                 let truncated = match last > Some(*at) {
                     true => self.log.truncate(next_index(*keep)).map(drop),

@@ -112,7 +112,7 @@ impl DurableSled {
         self.file.sync_data()
     }
 
-    /// sled writes on background threads, and the one that ends a batch wakes no waiter if it fails
+    /// sled writes on background threads, and the thread that ends a batch wakes no waiter if it fails
     /// (`exit_reservation` in sled 0.34.7's `pagecache/logger.rs`), so a flush could wait forever. Any later
     /// write notices the failure and wakes the waiters, so this periodically removes a key that does not
     /// exist.
@@ -140,7 +140,7 @@ impl DurableSled {
         let mut members = BTreeMap::<Vec<u8>, Vec<u8>>::new();
         for item in self.sled().iter() {
             let (key, value) = item.map_err(|error| MetadataError::Damaged(error.to_string()))?;
-            let body = unseal(&value)?;
+            let body = unframe(&value)?;
             match key.as_ref() {
                 IDENTITY => stored.identity = Some(decode_identity(&body)?),
                 SNAPSHOT => stored.snapshot = Some(decode_id(body).ok_or_else(damaged)?),
@@ -165,7 +165,7 @@ impl DurableSled {
         self.sled.as_ref().expect("sled is taken only on drop")
     }
 
-    /// sled creates its files without syncing their directory entries.
+    /// Syncs sled's files and their directory entries, which sled does not do when it creates them.
     fn sync_new_files(&self, path: &Path) -> io::Result<()> {
         self.flush()?;
         self.file.sync_all()?;
@@ -205,7 +205,7 @@ pub(super) fn encode_metadata(metadata: &StoreMetadata) -> sled::Batch {
         identity: metadata.identity.clone(),
         boots: metadata.boots,
     };
-    batch.insert(IDENTITY, seal(file.encode().as_bytes()));
+    batch.insert(IDENTITY, frame(file.encode().as_bytes()));
     batch
 }
 
@@ -215,7 +215,7 @@ pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
     body.put_u64(id.bytes);
     body.put_u32(id.crc);
     let mut batch = sled::Batch::default();
-    batch.insert(SNAPSHOT, seal(&body));
+    batch.insert(SNAPSHOT, frame(&body));
     batch
 }
 
@@ -245,12 +245,12 @@ fn member_parts(record: &MembershipRecord) -> Vec<(Vec<u8>, Vec<u8>)> {
             let mut key = MEMBER.to_vec();
             key.put_u64(record.position.index.0);
             key.put_u8(u8::try_from(number).expect("the bound on memberships keeps the parts few"));
-            (key, seal(part))
+            (key, frame(part))
         })
         .collect()
 }
 
-fn seal(body: &[u8]) -> Vec<u8> {
+fn frame(body: &[u8]) -> Vec<u8> {
     let mut value = Vec::with_capacity(body.len() + 5);
     value.put_u8(VERSION);
     value.put_slice(body);
@@ -258,7 +258,7 @@ fn seal(body: &[u8]) -> Vec<u8> {
     value
 }
 
-fn unseal(value: &[u8]) -> Result<Bytes, MetadataError> {
+fn unframe(value: &[u8]) -> Result<Bytes, MetadataError> {
     let (body, crc) = value
         .split_at_checked(value.len().wrapping_sub(4))
         .ok_or_else(damaged)?;
@@ -368,22 +368,22 @@ mod tests {
 
     #[test]
     fn damaged_and_newer_values_are_distinguished() {
-        let value = seal(b"body");
-        assert_eq!(unseal(&value).unwrap(), &b"body"[..]);
+        let value = frame(b"body");
+        assert_eq!(unframe(&value).unwrap(), &b"body"[..]);
         for bit in 0..value.len() * 8 {
             let mut flipped = value.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert!(
-                matches!(unseal(&flipped), Err(MetadataError::Damaged(_))),
+                matches!(unframe(&flipped), Err(MetadataError::Damaged(_))),
                 "bit {bit}"
             );
         }
         for short in 0..value.len() {
-            assert!(unseal(&value[..short]).is_err());
+            assert!(unframe(&value[..short]).is_err());
         }
         let newer = [2, b'x'];
         let newer = [&newer[..], &crc32fast::hash(&newer).to_be_bytes()].concat();
-        assert!(matches!(unseal(&newer), Err(MetadataError::Newer(2))));
+        assert!(matches!(unframe(&newer), Err(MetadataError::Newer(2))));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::directory::Directory;
 use super::replacement::{NEXT, REPLACED_PREFIX, UNFINISHED};
 use crate::error::OpenError;
 
-/// Fails if `root` holds no replica data and a directory around it does. Changes nothing.
+/// Fails if `root` holds no replica data and a directory above or directly below it does. Changes nothing.
 pub(super) fn reject(root: &Path) -> Result<(), OpenError> {
     // An empty replacement is prepared inside the directory that it replaces.
     if holds_data(root) || root.ends_with(UNFINISHED) {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_layouts_open() {
+    async fn data_in_siblings_or_replaced_contents_does_not_prevent_opening() {
         for (data, configured) in [
             ("v/data.old", "v/data"),
             ("v/replaced/1", "v/data"),

@@ -20,8 +20,8 @@ use crate::metadata::MembershipRecord;
 use crate::snapshot::Snapshot;
 use crate::store::LogState;
 
-/// A data directory that no replica is using. Holds its lock, so none can start, and leaves its data
-/// unchanged.
+/// A data directory that no replica is using. This handle holds the directory's lock, so that no replica can
+/// start, and leaves the data unchanged.
 #[derive(Debug)]
 pub struct OfflineDirectory {
     directory: Directory,
@@ -45,8 +45,8 @@ pub struct DirectoryContents {
 }
 
 impl OfflineDirectory {
-    /// Locks the directory, and reads and checks all of it. Blocks. Fails with [`OpenError`]: there is no
-    /// data, a replica runs on it, or it is damaged. Nothing is made where there is nothing.
+    /// Locks the directory, and reads and checks all of it. Blocks. Fails if the directory has no data, is in
+    /// use or is damaged. A missing or empty directory is left untouched.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         misplaced::reject(root)?;
         let at = Directory::at(root);

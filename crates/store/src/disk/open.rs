@@ -125,7 +125,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         Err(why) => rebuild_metadata(&directory, &why)?,
     };
 
-    // Persist a new directory's incarnation before any peer sees it, so that it is the same after a crash.
+    // Persist a new directory's incarnation (its random id) before any peer sees it, so a crash keeps it.
     let fresh = || IdentityFile {
         incarnation: Incarnation(entropy::random_u128()),
         ..IdentityFile::default()
@@ -210,7 +210,7 @@ fn reconcile(
             return Err(OpenError::IdentitiesDisagree {
                 path: directory.root.clone(),
                 file: Box::new(file.clone()),
-                facts: Box::new(metadata),
+                facts: Box::new(metadata), // The identity in facts.sled, the metadata database.
             });
         }
         (Some(file), _) => Some(file.clone()),

@@ -1,7 +1,7 @@
 //! Creates directories and files that only their owner can use: they hold all keys and the token secret.
 //!
-//! raft-log and sled create their files with the process's umask, so the directories around them protect
-//! those.
+//! raft-log and sled create their files with the process's umask, so only the enclosing directories protect
+//! those files.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;

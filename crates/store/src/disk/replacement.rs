@@ -4,7 +4,7 @@
 //! next.tmp/          being built; discarded after a crash
 //! next/              complete and durable; moved into place by the next opening at the latest
 //! before-<cluster>/  the replaced parts, kept for the operator; named after the new cluster, or after
-//!                    the incarnation of an empty replacement
+//!                    the incarnation (random directory id) of an empty replacement
 //! ```
 //!
 //! A crash leaves either the old contents untouched, or a complete `next`, whose move resumes where it

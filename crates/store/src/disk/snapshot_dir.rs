@@ -19,9 +19,9 @@ pub(super) const READ_BUFFER_BYTES: usize = 256 * 1024;
 pub(super) struct SnapshotFiles {
     pub(super) directory: PathBuf,
     pub(super) newest: Option<PathBuf>,
-    /// The last handle number issued. It identifies temporary files and inboxes.
+    /// The last handle number issued. It identifies temporary files and incoming transfers.
     handles: u64,
-    /// The handle of the active inbox.
+    /// The handle number of the snapshot transfer that is being received, or 0.
     pub(super) inbox: u64,
 }
 
@@ -70,7 +70,7 @@ impl SnapshotScan {
 }
 
 impl SnapshotFiles {
-    /// Removes the stale files that the survey found, and renames the damaged ones.
+    /// Removes the stale files that the scan found, and renames the damaged ones.
     pub(super) fn from_scan(directory: PathBuf, scan: &SnapshotScan) -> io::Result<Self> {
         for path in &scan.stale {
             fs::remove_file(path)?;

@@ -136,20 +136,20 @@ mod tests {
         }
     }
 
-    fn part(directory: &Path, name: &str, marker: &str) {
+    fn write_marker(directory: &Path, name: &str, marker: &str) {
         fs::create_dir_all(directory.join(name)).unwrap();
-        fs::write(directory.join(name).join("says"), marker).unwrap();
+        fs::write(directory.join(name).join("marker"), marker).unwrap();
     }
 
     fn marker(directory: &Path, name: &str) -> String {
-        fs::read_to_string(directory.join(name).join("says")).unwrap_or_default()
+        fs::read_to_string(directory.join(name).join("marker")).unwrap_or_default()
     }
 
     /// A directory with old parts, and a complete `next`.
     fn with_next(root: &Path) {
         for name in &PARTS[..3] {
-            part(root, name, "old");
-            part(&root.join(NEXT), name, "new");
+            write_marker(root, name, "old");
+            write_marker(&root.join(NEXT), name, "new");
         }
         let file = |identity: Identity| IdentityFile {
             incarnation: identity.incarnation,
@@ -184,13 +184,13 @@ mod tests {
                     assert_eq!(
                         (marker(root, name), marker(&aside, name)),
                         ("new".into(), "old".into()),
-                        "{done}"
+                        "{done} renames"
                     );
                 }
                 let read = |at: &Path| Directory::at(at).read_identity().unwrap().unwrap().identity;
-                assert_eq!(read(root), Some(identity(2)), "{done}");
-                assert_eq!(read(&aside), Some(identity(1)), "{done}");
-                assert!(!root.join(NEXT).exists(), "{done}");
+                assert_eq!(read(root), Some(identity(2)), "{done} renames");
+                assert_eq!(read(&aside), Some(identity(1)), "{done} renames");
+                assert!(!root.join(NEXT).exists(), "{done} renames");
             }
         }
     }
@@ -222,13 +222,13 @@ mod tests {
         let error = prepare_directory(&root).unwrap_err().to_string();
         assert!(error.contains("was interrupted"), "{error}");
         let new = NewDirectory::begin(&root, &identity(1)).unwrap();
-        assert!(NewDirectory::begin(&root, &identity(1)).is_err(), "it is locked");
+        assert!(NewDirectory::begin(&root, &identity(1)).is_err(), "root is locked");
         drop(new);
-        assert!(!root.join(UNFINISHED).exists(), "dropped");
+        assert!(!root.join(UNFINISHED).exists(), "drop removes next.tmp");
         fs::create_dir(root.join(UNFINISHED)).unwrap();
         with_next(&root);
         recover(&Directory::at(&root)).unwrap();
-        assert!(!root.join(UNFINISHED).exists(), "there is an identity again");
+        assert!(!root.join(UNFINISHED).exists(), "recovery removes next.tmp");
     }
 
     #[test]

@@ -158,6 +158,7 @@ impl Store for DiskStore {
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
+    /// Waits until the write queue has capacity.
     fn room(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.log_queue.wait_for_capacity())
     }
@@ -221,7 +222,7 @@ impl Store for DiskStore {
     }
 
     fn facts(&self) -> StoreMetadata {
-        self.shared.facts()
+        self.shared.metadata()
     }
 
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {

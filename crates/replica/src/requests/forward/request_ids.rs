@@ -12,7 +12,7 @@ use quorate_types::limits::FORWARDING_CLIENTS_MAX;
 
 use super::sequences::Sequences;
 
-/// The clients that one sender uses, and their open sequence numbers.
+/// The clients that one sender uses, and their sequence numbers in flight.
 #[derive(Debug, Default)]
 pub struct RequestIds {
     registered: Mutex<Vec<Arc<Registered>>>,
@@ -27,45 +27,44 @@ struct Registered {
 
 /// The request id of one write in flight. Dropping it releases the id.
 #[derive(Debug)]
-pub struct OpenRequest {
+pub struct IssuedId {
     registered: Arc<Registered>,
     sequence: u64,
 }
 
 impl RequestIds {
     /// Takes a request id from the first client that has capacity.
-    pub fn take(&self) -> Option<OpenRequest> {
+    pub fn take(&self) -> Option<IssuedId> {
         let registered = lock(&self.registered);
         registered.iter().find_map(|registered| {
             let sequence = lock(&registered.sequences).take()?;
-            Some(OpenRequest {
+            Some(IssuedId {
                 registered: Arc::clone(registered),
                 sequence,
             })
         })
     }
 
-    /// Whether the limit on registered clients is reached.
     pub fn is_full(&self) -> bool {
         lock(&self.registered).len() >= FORWARDING_CLIENTS_MAX
     }
 
     /// Adds a client that the state machine has registered.
-    pub fn registered(&self, client: ClientId) {
+    pub fn add_client(&self, client: ClientId) {
         lock(&self.registered).push(Arc::new(Registered {
             client,
             sequences: Mutex::new(Sequences::new()),
         }));
     }
 
-    /// Removes the client of `number`, because the state machine has evicted it.
-    pub fn forgotten(&self, number: &OpenRequest) {
-        lock(&self.registered).retain(|known| !Arc::ptr_eq(known, &number.registered));
+    /// Removes the client of `id`, because the state machine has evicted it.
+    pub fn remove_client(&self, id: &IssuedId) {
+        lock(&self.registered).retain(|known| !Arc::ptr_eq(known, &id.registered));
     }
 }
 
-impl OpenRequest {
-    /// The request id to send now, with the client's current floor.
+impl IssuedId {
+    /// The request id to send now, with the client's floor: its lowest sequence number still in flight.
     pub fn request(&self) -> RequestId {
         RequestId {
             client: self.registered.client,
@@ -75,9 +74,9 @@ impl OpenRequest {
     }
 }
 
-impl Drop for OpenRequest {
+impl Drop for IssuedId {
     fn drop(&mut self) {
-        lock(&self.registered.sequences).settle(self.sequence);
+        lock(&self.registered.sequences).close(self.sequence);
     }
 }
 
@@ -90,7 +89,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    fn all(ids: &RequestIds) -> Vec<OpenRequest> {
+    fn take_all(ids: &RequestIds) -> Vec<IssuedId> {
         std::iter::from_fn(|| ids.take()).collect()
     }
 
@@ -98,9 +97,9 @@ mod tests {
     fn a_further_client_is_used_only_while_the_first_is_full() {
         let ids = RequestIds::default();
         assert!(ids.take().is_none(), "no client is registered");
-        ids.registered(ClientId(1));
-        let mut first = all(&ids);
-        ids.registered(ClientId(2));
+        ids.add_client(ClientId(1));
+        let mut first = take_all(&ids);
+        ids.add_client(ClientId(2));
         let second = ids.take().expect("the second client has capacity");
         assert_eq!(second.request().client, ClientId(2));
         first.remove(0);
@@ -112,12 +111,12 @@ mod tests {
     #[test]
     fn an_evicted_client_issues_no_ids_and_others_are_unaffected() {
         let ids = RequestIds::default();
-        ids.registered(ClientId(1));
+        ids.add_client(ClientId(1));
         let old = ids.take().expect("a request id");
-        ids.forgotten(&old);
+        ids.remove_client(&old);
         assert!(ids.take().is_none());
-        ids.registered(ClientId(2));
-        ids.forgotten(&old);
+        ids.add_client(ClientId(2));
+        ids.remove_client(&old);
         let new = ids
             .take()
             .expect("evicting the old client does not affect the new one");
@@ -129,7 +128,7 @@ mod tests {
         let ids = RequestIds::default();
         for client in 0..FORWARDING_CLIENTS_MAX {
             assert!(!ids.is_full());
-            ids.registered(ClientId(client as u128));
+            ids.add_client(ClientId(client as u128));
         }
         assert!(ids.is_full());
     }

@@ -13,7 +13,6 @@ use crate::base::unavailable::Unavailable;
 pub(crate) enum Attempt {
     /// The write was applied. `outcome` is `None` if it was too large to send.
     Applied { index: Index, outcome: Option<Outcome> },
-    /// The attempt failed with this error.
     Failed(Unavailable),
     /// The write may have been sent, but no response arrived.
     Lost,
@@ -50,7 +49,7 @@ pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_exe
             Next::Retry
         }
         Attempt::Failed(Unavailable::NotLeader { .. } | Unavailable::TimedOut) => Next::Retry,
-        // An earlier attempt may have been executed. Only the leader can tell, so retry until it does.
+        // An earlier attempt may have been executed. Retry until the leader reports its outcome.
         Attempt::Failed(Unavailable::Overloaded { .. }) if *maybe_executed => Next::Retry,
         Attempt::Failed(Unavailable::Stopped | Unavailable::TooLarge { .. }) if *maybe_executed => {
             Next::GiveUp(Unavailable::OutcomeUnknown)
@@ -61,8 +60,8 @@ pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_exe
     }
 }
 
-/// Whether a rejection concerns the request id instead of the command. The attempt was not executed in any
-/// case.
+/// Whether a rejection concerns the request id instead of the command. A rejected attempt was not executed
+/// either way.
 enum IdRejection {
     Unrelated,
     /// The state machine does not know the client, or has dropped the request's result.
@@ -73,7 +72,7 @@ enum IdRejection {
 
 fn id_rejection(rejection: &Rejection, request: &RequestId) -> IdRejection {
     match rejection {
-        // If it names another client, the rejection comes from the command itself.
+        // A rejection that names another client comes from the command itself.
         Rejection::ClientUnknown { client } if *client == request.client => IdRejection::Evicted,
         Rejection::RequestBelowFloor { .. } => IdRejection::Evicted,
         Rejection::ClientResultsLimit => IdRejection::CacheFull,
@@ -124,7 +123,7 @@ mod tests {
             })
         };
         let other = || Err(Rejection::ClientUnknown { client: ClientId(9) });
-        let forgotten = || {
+        let discarded = || {
             Err(Rejection::RequestBelowFloor {
                 sequence: 5,
                 floor: 6,
@@ -141,8 +140,8 @@ mod tests {
         let unknown = || Next::GiveUp(Unavailable::OutcomeUnknown);
         let give_up = Next::GiveUp;
         let failed = Attempt::Failed;
-        // The attempt; the next step and `maybe_executed` after it; and the next step if an earlier attempt
-        // was lost.
+        // Columns: the name, the attempt, the next step with `maybe_executed` if this is the first attempt,
+        // and the next step if an earlier attempt was lost.
         let cases: Vec<(&str, Attempt, (Next, bool), Next)> = vec![
             (
                 "accepted",
@@ -157,7 +156,7 @@ mod tests {
                 respond(rejected()),
             ),
             (
-                "evicted",
+                "the client was evicted",
                 applied(evicted()),
                 (Next::NewRequestId, false),
                 unknown(),
@@ -169,8 +168,8 @@ mod tests {
                 respond(other()),
             ),
             (
-                "forgotten",
-                applied(forgotten()),
+                "the cached result was discarded",
+                applied(discarded()),
                 (Next::NewRequestId, false),
                 unknown(),
             ),
@@ -180,7 +179,7 @@ mod tests {
                 (Next::Retry, false),
                 Next::Retry,
             ),
-            ("another leads", not_leader(), (Next::Retry, false), Next::Retry),
+            ("not leader", not_leader(), (Next::Retry, false), Next::Retry),
             (
                 "timed out",
                 failed(Unavailable::TimedOut),
@@ -188,7 +187,7 @@ mod tests {
                 Next::Retry,
             ),
             (
-                "unknown",
+                "the outcome is unknown",
                 failed(Unavailable::OutcomeUnknown),
                 (Next::Retry, true),
                 Next::Retry,
@@ -225,7 +224,7 @@ mod tests {
             assert_eq!(
                 next_step(attempt, Some(&REQUEST), &mut maybe_executed),
                 later,
-                "{name}, later"
+                "{name}, after a lost attempt"
             );
             assert!(maybe_executed, "{name}: the flag is never cleared");
         }

@@ -1,4 +1,5 @@
-//! Tracks one client's open sequence numbers, and the floor below which none will be sent again.
+//! Tracks one client's open (in-flight) sequence numbers, and its floor: the lowest number that may be
+//! resent.
 //!
 //! The span from the floor to the newest number stays below the number of results that the state machine
 //! caches for a client.
@@ -11,7 +12,6 @@ use quorate_types::limits::CLIENT_RESULTS_MAX;
 /// numbers, because a result stays cached until the floor has passed it.
 const SPAN_MAX: u64 = CLIENT_RESULTS_MAX as u64 - 1;
 
-/// One client's sequence numbers.
 #[derive(Debug)]
 pub(super) struct Sequences {
     next: u64,
@@ -43,7 +43,7 @@ impl Sequences {
     }
 
     /// Closes `number`: it will not be sent again.
-    pub(super) fn settle(&mut self, number: u64) {
+    pub(super) fn close(&mut self, number: u64) {
         self.open.remove(&number);
     }
 }
@@ -53,16 +53,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_floor_rises_when_the_oldest_is_settled() {
-        // The count of numbers taken; then each number that is settled, with the floor after it.
+    fn the_floor_rises_when_the_oldest_is_closed() {
+        // The count of numbers taken; then each number that is closed, with the floor after it.
         type Steps = &'static [(u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("none taken", 0, &[(1, 1)]),
             ("in order", 3, &[(1, 2), (2, 3), (3, 4)]),
             ("the oldest last", 3, &[(3, 1), (2, 1), (1, 4)]),
-            ("a gap", 3, &[(2, 1), (1, 3), (3, 4)]),
-            ("settled twice", 2, &[(1, 2), (1, 2), (2, 3)]),
-            ("a number never given", 1, &[(9, 1), (1, 2)]),
+            ("out of order", 3, &[(2, 1), (1, 3), (3, 4)]),
+            ("closed twice", 2, &[(1, 2), (1, 2), (2, 3)]),
+            ("an unissued number", 1, &[(9, 1), (1, 2)]),
         ];
         for (name, taken, steps) in cases {
             let mut sequences = Sequences::new();
@@ -70,9 +70,9 @@ mod tests {
                 assert_eq!(sequences.take(), Some(want), "{name}");
                 assert_eq!(sequences.floor(), 1, "{name}");
             }
-            for (settled, floor) in *steps {
-                sequences.settle(*settled);
-                assert_eq!(sequences.floor(), *floor, "{name}: after {settled}");
+            for (closed, floor) in *steps {
+                sequences.close(*closed);
+                assert_eq!(sequences.floor(), *floor, "{name}: after {closed}");
             }
             assert_eq!(
                 sequences.take(),
@@ -88,10 +88,10 @@ mod tests {
         let taken: Vec<u64> = std::iter::from_fn(|| sequences.take()).collect();
         assert_eq!(taken.len() as u64, SPAN_MAX);
         for number in &taken[1..] {
-            sequences.settle(*number);
+            sequences.close(*number);
         }
-        assert_eq!(sequences.take(), None, "the oldest still holds the floor down");
-        sequences.settle(1);
+        assert_eq!(sequences.take(), None, "number 1 is still open");
+        sequences.close(1);
         assert_eq!(sequences.floor(), SPAN_MAX + 1);
         assert_eq!(sequences.take(), Some(SPAN_MAX + 1));
     }

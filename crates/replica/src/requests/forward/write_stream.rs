@@ -29,7 +29,7 @@ use crate::requests::routing::{deposed, is_rejection};
 const MESSAGE_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// The capacity of the queue of unsent messages. It should never fill: each message has at least one write,
 /// at most [`PROPOSALS_PER_MESSAGE_MAX`] writes are sent together, and only a few messages are in flight. If
-/// it does, the writes are reported as lost.
+/// the queue does fill, the writes are reported as lost.
 const UNSENT_MAX: usize = 2 * PROPOSALS_PER_MESSAGE_MAX;
 
 /// A write, and the channel for its result.
@@ -163,7 +163,7 @@ fn respond_to_all(writes: impl IntoIterator<Item = Queued>, attempt: &Attempt) {
 /// The writes that wait for a response, by position in the stream. The leader counts positions in the same
 /// way.
 struct InFlight<T> {
-    /// In the order sent. Each has at least one waiting write.
+    /// The messages in the order sent. Each has at least one waiting write.
     messages: VecDeque<Message<T>>,
     next: usize,
 }
@@ -226,15 +226,16 @@ mod tests {
         sent.add(vec!["a", "b"]);
         sent.add(vec!["c"]);
         sent.add(vec!["d", "e"]);
+        // Columns: the name, the position, the write returned, and the messages still in flight.
         let cases = [
-            ("the middle one", 2, Some("c"), 2),
-            ("the same again", 2, None, 2),
-            ("a later one", 4, Some("e"), 2),
-            ("an earlier one", 0, Some("a"), 2),
-            ("the last of its message", 1, Some("b"), 1),
-            ("of a message that is done", 0, None, 1),
-            ("one that was never sent", 5, None, 1),
-            ("the largest", usize::MAX, None, 1),
+            ("the middle message", 2, Some("c"), 2),
+            ("a duplicate response", 2, None, 2),
+            ("a write of the last message", 4, Some("e"), 2),
+            ("a write of the first message", 0, Some("a"), 2),
+            ("a message's last waiting write", 1, Some("b"), 1),
+            ("a write of a finished message", 0, None, 1),
+            ("a position that was never sent", 5, None, 1),
+            ("the largest position", usize::MAX, None, 1),
         ];
         for (name, position, want, messages) in cases {
             assert_eq!(

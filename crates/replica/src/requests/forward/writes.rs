@@ -1,4 +1,4 @@
-//! Sends batches of writes to the leader, once each.
+//! Sends batches of writes to the leader, without retries.
 //!
 //! When the leader changes or the connection breaks, all writes in flight fail at once. [`super::retry`]
 //! decides whether they are sent again.
@@ -37,7 +37,6 @@ pub(super) struct ForwardedWritesTask {
 }
 
 impl ForwardedWrites {
-    /// Returns the handle and its background task.
     pub(super) fn new(
         me: NodeId,
         peers: Arc<Peers>,

@@ -1,6 +1,6 @@
-//! The leader's read barrier: a round of heartbeats that confirms all waiting reads.
+//! The leader's read barrier: one round of heartbeats confirms leadership for all waiting reads.
 //!
-//! Reads are held through an election until their deadline, unless another replica is known to lead.
+//! Reads wait through an election until their deadline, unless another replica is known to lead.
 
 use std::time::Duration;
 
@@ -37,7 +37,6 @@ pub(crate) struct ReadBarrier {
 }
 
 impl ReadBarrier {
-    /// Returns the handle and its background task.
     pub(crate) fn new(
         consensus: Consensus,
         leadership: watch::Receiver<Leadership>,
@@ -59,7 +58,7 @@ impl ReadBarrier {
 
     /// Waits until a majority has confirmed this replica's leadership at some time after this call, and the
     /// entries committed by then are applied.
-    pub(crate) async fn pass(&self, deadline: Instant) -> Result<ConfirmedIndex, Unavailable> {
+    pub(crate) async fn wait(&self, deadline: Instant) -> Result<ConfirmedIndex, Unavailable> {
         let (waiter, outcome) = oneshot::channel();
         self.waiting.join(waiter)?;
         match timeout_at(deadline, outcome).await {
@@ -102,7 +101,7 @@ impl ReadBarrierTask {
         }
     }
 
-    /// One round, repeated through an election. Returns early when all its readers have given up.
+    /// Confirms leadership for the reads in `round`, retrying through an election until they all give up.
     async fn confirm(&mut self, round: &mut Vec<Waiter>) -> Result<ConfirmedIndex, Unavailable> {
         loop {
             let unconfirmed = match self.consensus.read_index().await {

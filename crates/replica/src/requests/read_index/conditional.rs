@@ -1,5 +1,5 @@
-//! The follower's half of two-node ReadIndex: a response that holds only while the follower's vote is
-//! unchanged.
+//! The follower's half of two-node ReadIndex, in which the leader and one follower form the majority. The
+//! leader's response is valid only while the follower's vote is unchanged.
 
 use quorate_types::{Index, NodeId, Term};
 use tonic::Status;
@@ -96,15 +96,15 @@ mod tests {
             leader: NodeId(node),
         };
         let cases = [
-            ("for the leader", Some(leader_term(4, 1)), true),
-            ("in a later term", Some(leader_term(5, 1)), false),
+            ("vote for the leader", Some(leader_term(4, 1)), true),
+            ("vote in a later term", Some(leader_term(5, 1)), false),
             (
-                "for another candidate of its term",
+                "vote for another candidate in the same term",
                 Some(leader_term(4, 2)),
                 false,
             ),
-            ("an earlier one", Some(leader_term(3, 1)), false),
-            ("none", None, false),
+            ("vote in an earlier term", Some(leader_term(3, 1)), false),
+            ("no vote", None, false),
         ];
         for (name, vote, want) in cases {
             let conditional = |if_follows| Conditional { value: 7, if_follows };

@@ -2,8 +2,8 @@
 //!
 //! Raft's state does not show that: a follower that is cut off loses every pre-vote and keeps its last
 //! leader, and heartbeats also arrive from a leader that has no majority or that the follower cannot dial. So
-//! a follower regularly requests a read index, as a linearizable read does. The indexes also show whether it
-//! keeps up, whatever the size of the entries.
+//! a follower regularly requests a read index, as a linearizable read does. The indexes also show whether the
+//! follower keeps up, whatever the size of the entries.
 //!
 //! A busy leader can take seconds to return a read index, so those checks have a long timeout. Missing
 //! heartbeats show a partition sooner, and do not depend on any disk.
@@ -29,7 +29,7 @@ use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
 use crate::requests::messages;
 
-/// As in etcd, which ends streams after three of its default election timeouts without a leader.
+/// The shortest time before the leader counts as lost. etcd also ends streams after 3 s without a leader.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// A failover by timeout takes about two election timeouts, and must not count as a lost leader.
 const ELECTION_TIMEOUTS: u32 = 4;
@@ -68,8 +68,8 @@ impl LeaderContact {
         self.state.subscribe()
     }
 
-    /// The index that this replica must have applied to be ready, or `None` if no check is valid. It is that
-    /// of the oldest valid check, so that a follower under load may trail the leader by up to the timeout.
+    /// The index that this replica must have applied to be ready, or `None` if no check is valid. The oldest
+    /// valid check supplies it, so that a follower under load may trail the leader by up to the timeout.
     pub(crate) fn required_index(&self) -> Option<Index> {
         let checks = self.checks.borrow();
         let oldest = checks.iter().find(|(at, _)| at.elapsed() < self.timeout);
@@ -98,7 +98,7 @@ impl LeaderContact {
         let step = self.timing.heartbeat;
         let cut_off_after = CUT_OFF_AFTER_MIN.max(self.timing.election_max * 2);
         let mut before = leadership.borrow_and_update().clone();
-        // A sum of steps, so that a pause of this process does not count as the leader's silence.
+        // Add up sleeps instead of reading the clock, so that a pause of this process is not counted.
         let mut silence = Duration::ZERO;
         loop {
             tokio::select! {
@@ -141,7 +141,6 @@ pub(crate) struct ContactTask {
 }
 
 impl ContactTask {
-    /// Checks until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let (observed, leadership) = (Arc::clone(&self.observed), self.leadership.clone());
         let heartbeats = self.contact.clone().follow_heartbeats(observed, leadership);
@@ -195,7 +194,7 @@ impl ContactTask {
         }
     }
 
-    /// One attempt, so that a replica that is cut off does not redial in a tight loop.
+    /// Requests a read index without retries, so that a replica that is cut off does not redial in a loop.
     async fn read_index(&mut self, leader: NodeId) -> Option<Index> {
         let member = {
             let members = self.members.borrow();
@@ -205,7 +204,7 @@ impl ContactTask {
         let limit = self.contact.timeout / 2;
         let request = wire::ReadIndexRequest {
             patience_ms: messages::to_timeout_ms(limit),
-            vouches: true,
+            vouches: true, // This follower will check the response against its own vote.
         };
         let mut leadership = self.leadership.clone();
         let mut client = peer.forwarding();

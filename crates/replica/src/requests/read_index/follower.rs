@@ -1,7 +1,7 @@
 //! Reads at a follower: one request to the leader for the read index of all waiting reads.
 //!
 //! While there is no leader, reads are held until their deadline. If this replica becomes the leader, they
-//! use its barrier.
+//! use its own read barrier (a round of heartbeats).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +31,9 @@ use crate::state::applied::AppliedState;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// While there is no leader, waiting reads are retried at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(5);
-/// The limit on rounds that wait for their index to be applied. At the limit, the next request is delayed.
+/// The limit on rounds (batches of reads) that wait for their index to be applied. Further rounds wait.
 const ROUNDS_MAX: usize = 256;
 
-/// The text of the error when too many reads are waiting.
 const OVERLOADED: &str = "too many pending reads";
 
 type Waiter = oneshot::Sender<Index>;
@@ -53,7 +52,7 @@ pub(crate) struct ForwardedReadsTask {
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
     pub(crate) peers: Arc<Peers>,
-    /// Holds this replica's vote.
+    /// Used to read this replica's saved vote.
     pub(crate) store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -74,7 +73,7 @@ impl ForwardedReads {
 
     /// Waits until this replica's state includes every write acknowledged before this call. Returns an index
     /// that it has applied by then.
-    pub(crate) async fn pass(&self, deadline: Instant) -> Result<Index, Unavailable> {
+    pub(crate) async fn wait(&self, deadline: Instant) -> Result<Index, Unavailable> {
         let full = |_| Unavailable::Overloaded { what: OVERLOADED };
         let _permit = self.permits.try_acquire().map_err(full)?;
         let (waiter, receiver) = oneshot::channel();
@@ -88,7 +87,6 @@ impl ForwardedReads {
 }
 
 impl ForwardedReadsTask {
-    /// Serves reads until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut applying = JoinSet::new();
         let mut stream = CallStream::default();
@@ -131,13 +129,13 @@ impl ForwardedReadsTask {
     async fn request_index(&self, stream: &mut ReadIndexStream, leadership: &Leadership) -> Option<Index> {
         let leader = leadership.leader.as_ref()?.node;
         if leader == self.me {
-            let confirmed = self.barrier.pass(Instant::now() + REQUEST_TIMEOUT).await;
+            let confirmed = self.barrier.wait(Instant::now() + REQUEST_TIMEOUT).await;
             return confirmed.ok().map(|confirmed| confirmed.index);
         }
         let (_, peer) = connection_to(leader, &self.members.borrow(), &self.peers)?;
         let message = wire::ReadIndexRequest {
             patience_ms: messages::to_timeout_ms(REQUEST_TIMEOUT),
-            vouches: true,
+            vouches: true, // This follower will check the response against its own vote.
         };
         let mut now = self.leadership.clone();
         let mut client = peer.forwarding();

@@ -2,7 +2,7 @@
 //!
 //! A read waits for a confirmation of the leadership that began after the read arrived, and then until the
 //! leader's commit index is applied locally. One confirmation is in flight at a time, and all waiting reads
-//! share the next.
+//! share the next confirmation.
 //!
 //! - The leader confirms with a round of heartbeats: [`barrier`].
 //! - A follower asks the leader: [`follower`]. If the two are a majority, that exchange is the confirmation

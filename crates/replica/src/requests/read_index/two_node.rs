@@ -4,8 +4,8 @@
 //! returns its commit index ([`TwoNodeReadIndex::read_index`]), and the follower then checks that its own
 //! vote is still for that leader ([`Conditional::check`]).
 //!
-//! Neither had voted for another candidate at some point after the read arrived. A new leader needs one of
-//! these two votes, so it had committed nothing before the read. No clock is involved. In larger clusters,
+//! Neither node had voted for another candidate at some point after the read arrived. A new leader needs one
+//! of these two votes, so it had committed nothing before the read. No clock is involved. In larger clusters,
 //! and until the leader has committed an entry of its own term, the leader uses [`super::barrier`] instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -97,10 +97,10 @@ mod tests {
             index: Index(9),
         };
         for (name, vote, want) in [
-            ("for the entry's leader", Some((4, 1)), Some(last)),
-            ("for another candidate of its term", Some((4, 2)), None),
-            ("for the same in a later term", Some((5, 1)), None),
-            ("none", None, None),
+            ("vote for the entry's leader", Some((4, 1)), Some(last)),
+            ("vote for a rival in that term", Some((4, 2)), None),
+            ("vote for that node in a later term", Some((5, 1)), None),
+            ("no vote", None, None),
         ] {
             let vote = vote.map(|(term, node)| quorate_store::Vote {
                 term: Term(term),

@@ -174,7 +174,7 @@ mod tests {
         // Stop between two samples, which are two seconds apart.
         sleep(Duration::from_secs(61)).await;
         assert_eq!(leader.requests(), [(20, 1), (40, 19), (60, 39)]);
-        assert_eq!(follower.requests(), [], "it does not lead");
+        assert_eq!(follower.requests(), [], "a follower must not compact");
 
         // The follower takes over with its own samples, and does not repeat the old leader's compaction.
         leader.is_leader.store(false, Ordering::Relaxed);

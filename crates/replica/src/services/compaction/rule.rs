@@ -66,7 +66,6 @@ impl Rule {
         Self { interval, kept, last }
     }
 
-    /// The time between two samples.
     pub(super) fn interval(&self) -> Duration {
         self.interval
     }
@@ -161,24 +160,25 @@ mod tests {
     #[test]
     fn the_configured_number_of_revisions_is_kept() {
         let keep = |keep| AutoCompaction::Revisions { keep };
+        // Columns: name, revisions to keep, sampled revisions, failing samples, expected compactions.
         let cases: [(&str, u64, &[u64], &[usize], &[(usize, u64)]); 5] = [
-            ("fewer than that", 100, &[1, 50, 99, 100], &[], &[]),
+            ("too few revisions", 100, &[1, 50, 99, 100], &[], &[]),
             (
-                "some more",
+                "more revisions than are kept",
                 100,
                 &[1, 101, 150, 350],
                 &[],
                 &[(1, 1), (2, 50), (3, 250)],
             ),
             (
-                "nothing new",
+                "no new revision between samples",
                 100,
                 &[1, 150, 150, 150, 151],
                 &[],
                 &[(1, 50), (4, 51)],
             ),
-            ("it fails", 100, &[1, 150, 150, 150], &[1], &[(1, 50), (2, 50)]),
-            ("none is kept but the present one", 0, &[1, 7, 7], &[], &[(1, 7)]),
+            ("a failure", 100, &[1, 150, 150, 150], &[1], &[(1, 50), (2, 50)]),
+            ("keep only the current revision", 0, &[1, 7, 7], &[], &[(1, 7)]),
         ];
         for (case, kept, revisions, fails, want) in cases {
             let got = compactions(keep(kept), revisions.iter().copied(), |_| true, fails);
@@ -199,7 +199,7 @@ mod tests {
             compactions(hour, steady(35), always, &[]),
             [(10, 1), (20, 901), (30, 1_901)]
         );
-        // The first one after a day, then hourly.
+        // The first compaction is after a day, and later ones are hourly.
         assert_eq!(
             compactions(day, steady(265), always, &[]),
             [(240, 1), (250, 901), (260, 1_901)]

@@ -1,7 +1,7 @@
 //! Sends renewals and other lease requests to the leader in batches, from any replica.
 //!
 //! One call is in flight at a time. Requests are idempotent, so they are repeated until a leader responds or
-//! the caller gives up. A response is confirmed in the same way as a read.
+//! the caller gives up. Leadership is confirmed for each response, as for a linearizable read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a retry, while there is no leader or a lease is expiring.
 const RECHECK: Duration = Duration::from_millis(5);
 
-/// The text of the error when too many requests are waiting.
 const OVERLOADED: &str = "too many pending lease requests";
 
 struct Queued {
@@ -52,7 +51,7 @@ pub(crate) struct ForwardedLeasesTask {
     pub(crate) me: NodeId,
     pub(crate) service: KvLeaseService,
     pub(crate) peers: Arc<Peers>,
-    /// Holds this replica's vote.
+    /// Used to read this replica's saved vote.
     store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -61,7 +60,6 @@ pub(crate) struct ForwardedLeasesTask {
 }
 
 impl ForwardedLeases {
-    /// Returns the handle and its background task.
     pub(crate) fn new(
         me: NodeId,
         service: KvLeaseService,
@@ -109,7 +107,6 @@ impl ForwardedLeases {
 }
 
 impl ForwardedLeasesTask {
-    /// Sends requests until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batch = Vec::new();
         loop {

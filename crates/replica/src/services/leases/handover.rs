@@ -5,9 +5,9 @@
 //! It subtracts that idle time from each lease that it has not renewed itself.
 //!
 //! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that
-//! no other leader renewed anything between the two. Idle time counts only up to a leader's last read
-//! barrier, so it includes no time after the leader was replaced or lost its majority. If the previous leader
-//! has crashed, cannot be reached or is of an older release, the full TTL stands.
+//! no other leader renewed anything between the two. Idle time counts only up to a leader's last read barrier
+//! (ReadIndex round), so it includes no time after the leader was replaced or lost its majority. If the
+//! previous leader has crashed, is unreachable or runs an older release, leases keep their full TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ async fn confirm(context: &JobContext, lessor: &Lessor, term: Term) {
             return;
         }
         let began = Instant::now();
-        let passed = context.barrier.pass(began + CALL_TIMEOUT).await;
+        let passed = context.barrier.wait(began + CALL_TIMEOUT).await;
         if passed.is_ok_and(|confirmed| confirmed.term == term) {
             lessor.confirmed(began);
         }
@@ -53,12 +53,12 @@ async fn confirm(context: &JobContext, lessor: &Lessor, term: Term) {
 }
 
 async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
-    let mine = LeaderTerm {
+    let own_term = LeaderTerm {
         term,
         leader: context.me,
     };
     let succession = *context.succession.borrow();
-    let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == mine) else {
+    let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == own_term) else {
         return;
     };
     while lessor.awaits_renewals() {
@@ -70,7 +70,7 @@ async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
     }
 }
 
-/// One attempt. `None` means try again.
+/// Asks the previous leader once for its idle leases. Returns `None` if the caller should try again.
 async fn fetch(context: &JobContext, lessor: &Lessor, previous: LeaderTerm) -> Option<Vec<Idle>> {
     if previous.leader == context.me {
         return lessor.idle_in(previous.term);

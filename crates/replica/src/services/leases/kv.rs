@@ -1,6 +1,6 @@
 //! Renews etcd leases and reports their remaining TTL, on the leader.
 //!
-//! Each response, including "not found", comes after a read barrier that began after the request arrived.
+//! Each response, including "not found", comes after a ReadIndex round that began after the request arrived.
 
 use std::sync::Arc;
 
@@ -22,14 +22,14 @@ pub(crate) struct KvLeaseService {
 }
 
 impl KvLeaseService {
-    /// Passes a read barrier, and then serves `requests` in order.
+    /// Waits for a read barrier (a ReadIndex round), and then serves `requests` in order.
     pub(crate) async fn call(
         &self,
         requests: &[LeaseRequest],
         deadline: Instant,
     ) -> Result<Vec<LeaseStatus>, Unavailable> {
         let arrived = Instant::now();
-        self.barrier.pass(deadline).await?;
+        self.barrier.wait(deadline).await?;
         self.serve_confirmed(requests, None, arrived)
     }
 

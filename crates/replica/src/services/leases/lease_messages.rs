@@ -1,4 +1,7 @@
 //! Converts lease requests and their results to and from the peer protocol.
+//!
+//! Wire names: a `LeaseQuestion` is a request, `LeaseSaid` is its status, `patience_ms` is the timeout, and
+//! `KeeperNews` is a report about the connection of the lease's holder.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ use crate::requests::messages::{from_unavailable, to_timeout_ms, to_unavailable}
 use crate::requests::read_index::conditional::{Conditional, from_leader_term, to_condition};
 
 pub(crate) const REQUESTS_PER_CALL_MAX: usize = 8_192;
-/// As many idle leases as always fit in a peer message. Any others keep their full TTL.
+/// The most unrenewed leases that a leader reports to its successor. Any others keep their full TTL.
 const IDLE_LEASES_MAX: usize = 400_000;
 
 pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
@@ -30,7 +33,7 @@ pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire:
     wire::AskLeasesRequest {
         questions: requests.iter().map(to_wire).collect(),
         patience_ms: to_timeout_ms(timeout),
-        vouches: true,
+        vouches: true, // This follower will check the response against its own vote.
     }
 }
 
@@ -78,8 +81,8 @@ fn from_report(news: Option<wire::KeeperNews>) -> LeaseAction {
         (Some(What::Kept(_)), Some(at)) => LeaseAction::HolderRenewed { at },
         (Some(What::Broke(_)), Some(at)) => LeaseAction::HolderDisconnected { at, host },
         (Some(What::Back(_)), Some(at)) => LeaseAction::HolderReconnected { at, host },
-        // The kind is unknown, or the event is older than this host's clock. So old a report no longer
-        // matters.
+        // The kind is unknown, or the event is older than this host's clock. Such a report can safely be
+        // ignored.
         (_, None) | (None, _) => LeaseAction::TimeToLive,
     }
 }
@@ -89,7 +92,7 @@ pub(crate) fn to_statuses(
 ) -> wire::AskLeasesResponse {
     use wire::ask_leases_response::Result as Wire;
     use wire::lease_said::Said;
-    let one = |status: LeaseStatus| wire::LeaseSaid {
+    let encode = |status: LeaseStatus| wire::LeaseSaid {
         said: Some(match status {
             LeaseStatus::Absent => Said::Absent(wire::Blank {}),
             LeaseStatus::Expiring => Said::Expiring(wire::Blank {}),
@@ -102,7 +105,7 @@ pub(crate) fn to_statuses(
     let if_follows = to_condition(&response);
     let result = match response {
         Ok(Conditional { value, .. }) => Wire::Said(wire::LeasesSaid {
-            said: value.into_iter().map(one).collect(),
+            said: value.into_iter().map(encode).collect(),
         }),
         Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
     };
@@ -117,7 +120,7 @@ pub(crate) fn from_statuses(
 ) -> Result<Result<Conditional<Vec<LeaseStatus>>, Unavailable>, Status> {
     use wire::ask_leases_response::Result as Wire;
     use wire::lease_said::Said;
-    let one = |status: wire::LeaseSaid| {
+    let decode = |status: wire::LeaseSaid| {
         Ok(match required(status.said, "said")? {
             Said::Absent(_) => LeaseStatus::Absent,
             Said::Expiring(_) => LeaseStatus::Expiring,
@@ -132,7 +135,7 @@ pub(crate) fn from_statuses(
             value: statuses
                 .said
                 .into_iter()
-                .map(one)
+                .map(decode)
                 .collect::<Result<_, Status>>()?,
             if_follows: response.if_follows.map(from_leader_term),
         }),
@@ -183,21 +186,21 @@ mod tests {
 
     #[test]
     fn statuses_round_trip() {
-        let lives = |left_ms| {
+        let alive = |left_ms| {
             LeaseStatus::Alive(KvLeaseTime {
                 ttl_s: 60,
                 left: Duration::from_millis(left_ms),
             })
         };
         let cases = [
-            ("nothing", Ok(vec![])),
+            ("no statuses", Ok(vec![])),
             (
                 "each kind",
                 Ok(vec![
                     LeaseStatus::Absent,
-                    lives(59_999),
+                    alive(59_999),
                     LeaseStatus::Expiring,
-                    lives(0),
+                    alive(0),
                 ]),
             ),
             ("an error", Err(Unavailable::TimedOut)),
@@ -234,7 +237,7 @@ mod tests {
         });
         let call = to_requests(&requests, Duration::from_secs(1));
         assert_eq!(call.patience_ms, 1_000);
-        assert_eq!(from_requests(call).expect("few"), requests);
+        assert_eq!(from_requests(call).expect("decodes"), requests);
         let call = |count| wire::AskLeasesRequest {
             questions: vec![wire::LeaseQuestion::default(); count],
             ..wire::AskLeasesRequest::default()
@@ -267,7 +270,7 @@ mod tests {
             questions: vec![lease_request],
             ..wire::AskLeasesRequest::default()
         };
-        let read = from_requests(call).expect("few");
+        let read = from_requests(call).expect("decodes");
         assert_eq!(read[0].action, LeaseAction::TimeToLive);
     }
 

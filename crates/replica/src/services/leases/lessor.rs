@@ -1,8 +1,8 @@
 //! Runs the timers of sessions and etcd leases on the leader, and proposes their expiry.
 //!
-//! Renewals never enter the log. A renewal is acknowledged only after a read barrier that began after it
-//! arrived, so a deposed leader cannot renew a lease that its successor expires. It is never acknowledged
-//! once the expiry has been proposed.
+//! Renewals never enter the log. A renewal is acknowledged only after a read barrier (ReadIndex) that began
+//! after it arrived, so a deposed leader cannot renew a lease that its successor expires. It is never
+//! acknowledged once the expiry has been proposed.
 //!
 //! After applying its first entry, a new leader starts every timer at the full TTL plus jitter, so that
 //! sessions do not all expire at once. It then subtracts the idle time that the previous leader reports
@@ -11,7 +11,7 @@
 //!
 //! If an orphan grace period is set, an etcd lease whose holder's connection broke expires after that period,
 //! unless the holder returns ([`super::orphans`]). The period begins no earlier than this leader's term. With
-//! that setting, a lease whose holder may be waiting for a silent replica also gets
+//! that setting, a lease whose holder may be stuck at a silent (unresponsive) replica also gets
 //! [`SILENT_REPLICA_EXTENSION`].
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -43,7 +43,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after an expiry that failed with a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
-const SPREAD: f64 = 0.1;
+const JITTER: f64 = 0.1;
 /// After a leader change, all sessions should resume within [`resume_within`]. The reconnect period is this
 /// many times as long, and restarts whenever a session returns. During it, a broken or late stream is more
 /// likely due to load than to a dead worker, so no session expires. With 10,000 sessions and two busy loops
@@ -52,7 +52,7 @@ const RECONNECT_PERIODS: u32 = 3;
 /// However often leaders change and other sessions return, a session lasts at most this much longer than its
 /// TTL and one reconnect period.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Added to the TTL of a lease that is kept through a silent replica. With common settings a gRPC client
+/// Added to the TTL of a lease that is renewed through a silent replica. With common settings a gRPC client
 /// needs up to this long to give up on a connection: it pings after 10 s and waits 20 s.
 const SILENT_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
 /// The log line for a revoked orphan counts at most this many keys.
@@ -94,7 +94,7 @@ struct Running {
     resume_time: Duration,
     /// The end of the reconnect period. See [`RECONNECT_PERIODS`].
     reconnecting_until: Duration,
-    /// `None` if no orphan grace period is set.
+    /// Shortens the leases whose holder's connection broke. `None` if no orphan grace period is set.
     guard: Option<OrphanGuard>,
     /// The etcd leases that have timers.
     known: KvLeases,
@@ -129,7 +129,7 @@ impl Running {
                     self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_PERIODS + RECONNECT_WAIT_MAX;
                 Some(self.reconnecting_until.min(latest))
             }
-            Leased::Kv(grant) if is_fenced(grant.lease) => None,
+            Leased::Kv(grant) if is_fenced(grant.lease) => None, // Its holder relies on the exact TTL.
             Leased::Kv(grant) => {
                 let is_orphan = self.guard.as_ref()?.is_orphan(grant);
                 let ttl_ends = self.timers.ttl_ends_via(lease, silent)?;
@@ -138,18 +138,18 @@ impl Running {
         }
     }
 
-    /// Serves one request. Adds to `spared` the number of leases that are no longer orphans.
+    /// Serves one request. Adds to `restored` the number of leases that are no longer orphans.
     fn serve(
         &mut self,
         request: LeaseRequest,
         via: Option<NodeId>,
         arrived: Duration,
         now: Duration,
-        spared: &mut usize,
+        restored: &mut usize,
     ) -> LeaseStatus {
         if let LeaseAction::HolderReconnected { at, host } = request.action {
             if let Some(guard) = &mut self.guard {
-                *spared += guard.on_reconnected(&mut self.timers, host, at);
+                *restored += guard.on_reconnected(&mut self.timers, host, at);
             }
             return LeaseStatus::Absent;
         }
@@ -159,7 +159,7 @@ impl Running {
         let timer = Leased::Kv(lease.grant);
         match self.guard.as_mut().filter(|_| !is_fenced(request.lease)) {
             Some(guard) => {
-                *spared += guard.take(&mut self.timers, lease.grant, request, arrived);
+                *restored += guard.apply(&mut self.timers, lease.grant, request, arrived);
             }
             None if request.action == LeaseAction::Renew => {
                 self.timers.renew(timer, arrived);
@@ -215,8 +215,8 @@ impl Lessor {
         let now = self.now();
         let mut timers = LeaseTimers::new(now);
         let mut start = |lease, ttl: Duration, from| {
-            let spread = ttl.mul_f64(SPREAD * entropy::random_fraction());
-            timers.start_inherited(lease, ttl, from + spread);
+            let jitter = ttl.mul_f64(JITTER * entropy::random_fraction());
+            timers.start_inherited(lease, ttl, from + jitter);
         };
         let resume_time = resume_within(image.counts().sessions);
         for lease in image.leases() {
@@ -228,8 +228,8 @@ impl Lessor {
             start(Leased::Kv(lease.grant), ttl(lease), now);
         }
         let mut running = self.running();
-        // The timers restart within a term after a lost majority, or when the leader has fallen behind its
-        // own watch.
+        // The timers restart within a term after a lost majority, or when the leader's watch of session
+        // changes has fallen behind.
         let earlier = match (running.as_ref(), &*self.last_term()) {
             (Some(running), _) => Some(running.timers.idle(running.confirmed)),
             (None, Some((last, idle))) if *last == term => Some(idle.clone()),
@@ -269,7 +269,7 @@ impl Lessor {
             .is_some_and(|running| running.timers.awaits_any())
     }
 
-    /// A read barrier that began at `began` has passed.
+    /// Records that a read barrier that began at `began` has confirmed this replica's leadership.
     pub(crate) fn confirmed(&self, began: Instant) {
         if let Some(running) = self.running().as_mut() {
             running.confirmed = began.duration_since(self.started);
@@ -301,7 +301,6 @@ impl Lessor {
         self.wake.notify_one();
     }
 
-    /// Starts the timer of a new session.
     fn granted(&self, lease: Lease) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
@@ -342,13 +341,13 @@ impl Lessor {
         let running = running.as_mut()?;
         running.follow(leases, now);
         let due = running.timers.next_due();
-        let mut spared = 0;
-        let mut serve = |request: &LeaseRequest| running.serve(*request, via, arrived, now, &mut spared);
+        let mut restored = 0;
+        let mut serve = |request: &LeaseRequest| running.serve(*request, via, arrived, now, &mut restored);
         let statuses = requests.iter().map(&mut serve).collect();
         if running.timers.next_due() < due {
             self.wake.notify_one();
         }
-        self.counters.renewed(spared);
+        self.counters.renewed(restored);
         Some(statuses)
     }
 
@@ -386,7 +385,7 @@ impl Lessor {
             running
                 .timers
                 .start_new(timer, Duration::from_millis(lease.ttl_ms), now);
-            running.timers.suspect(timer, now, grace);
+            running.timers.shorten(timer, now, grace);
         }
         self.wake.notify_one();
     }
@@ -406,7 +405,7 @@ impl Lessor {
                 .filter(|until| *until > now);
             if let Some(until) = until {
                 running.timers.put_back(&[*lease]);
-                running.timers.clear(*lease, until);
+                running.timers.extend_to(*lease, until);
             }
             until.is_none()
         });
@@ -425,16 +424,17 @@ impl Lessor {
     }
 }
 
-/// Proposes expiries, and tracks new and ended leases, until `end`. `claimed` is the revision of the image
-/// that the timers were started from. A watch from any later one would miss the sessions opened in between.
+/// Proposes expiries, and tracks new and ended leases, until `end`. `start_revision` identifies the state
+/// that the timers were started from. A watch from a later revision would miss the sessions opened in
+/// between.
 pub(crate) async fn run(
     context: JobContext,
     lessor: Arc<Lessor>,
     term: Term,
-    claimed: Revision,
+    start_revision: Revision,
     end: CancellationToken,
 ) {
-    let mut watcher = match context.hub.watch(claimed.next()) {
+    let mut watcher = match context.watch_hub.watch(start_revision.next()) {
         Ok(watcher) => watcher,
         Err(error) => {
             tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
@@ -455,7 +455,7 @@ pub(crate) async fn run(
                 Err(Cancelled::Compacted { .. }) => {
                     let image = context.applied_state.image();
                     lessor.start_term(term, &image);
-                    match context.hub.watch(image.revision().next()) {
+                    match context.watch_hub.watch(image.revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
                     }
@@ -544,9 +544,9 @@ async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases:
     tracing::info!(leases = leases.len(), "expiring leases");
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match context.proposer.propose(&expiry, None, deadline).await {
-        // Applying it stops the timers. It is never rejected, because unknown leases are skipped.
+        // Applying the expiry stops the timers. It is never rejected, because unknown leases are skipped.
         Ok(_) => true,
-        // It may still be applied, so these leases must not be renewed. If it is not, the next leader
+        // The expiry may still be applied, so these leases must not be renewed. If it is not, the next leader
         // restarts their timers.
         Err(Unavailable::OutcomeUnknown) => {
             tracing::warn!("the outcome of a lease expiry is unknown");

@@ -1,4 +1,5 @@
-//! When the lessor expires leases, on a paused clock.
+//! Tests of when the lessor expires leases, on a paused clock. A fenced lease is one that must keep its exact
+//! TTL.
 
 use quorate_coordinator::{OpenSession, Worker, WorkerKind};
 use quorate_machine::Machine;
@@ -31,7 +32,7 @@ fn with_sessions(count: u64) -> Image {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lease_policy_neither_shortens_nor_extends_a_fenced_lease() {
+async fn a_fenced_lease_is_neither_shortened_nor_extended() {
     const TTL: Duration = Duration::from_secs(10);
     let (fenced, follower) = (crate::fenced_lease_id(u64::MAX), NodeId(2));
     // Whether the connection breaks, the silent replicas, and when an ordinary lease ends.
@@ -104,16 +105,16 @@ async fn no_session_expires_while_others_are_still_resuming() {
         assert_eq!(
             lessor.take_due(&[]),
             [],
-            "its stream broke during the reconnect period"
+            "a broken stream must not end a session during the reconnect period"
         );
     }
     assert!((reconnect_period * 9).as_millis() > 2 * u128::from(SESSION_TTL_MS_MIN));
     advance(reconnect_period).await;
     let ended = lessor.take_due(&[]);
-    assert!(ended.contains(&Leased::Session(leases[10].id)), "now it is dead");
+    assert!(ended.contains(&Leased::Session(leases[10].id)), "session 10 ends");
     assert!(
         !ended.contains(&Leased::Session(leases[9].id)),
-        "it came back last"
+        "session 9 resumed last, so it must still be alive"
     );
     assert!(ended.len() as u64 > COUNT - 11);
 
@@ -172,8 +173,8 @@ async fn timers_that_restart_within_a_term_ignore_the_previous_leader() {
     let session = image.leases().next().expect("a session").id;
     let lessor = Lessor::new(None, OrphanCounters::default());
     lessor.start_term(Term(2), &image);
-    assert_eq!(lessor.idle_in(Term(2)), None, "it may still renew");
-    let ttl = lessor.renew(session, Instant::now()).expect("it lives");
+    assert_eq!(lessor.idle_in(Term(2)), None, "term 2 is still running");
+    let ttl = lessor.renew(session, Instant::now()).expect("renews");
     lessor.start_term(Term(2), &image);
     lessor.inherit(&[(Leased::Session(session), ttl)]);
     advance(ttl / 2).await;

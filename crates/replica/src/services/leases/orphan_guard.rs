@@ -1,4 +1,5 @@
-//! Shortens the timers of orphaned leases to the grace period, and restores them if their holder returns.
+//! Shortens the timer of an orphaned lease (one whose holder's connection broke) to the grace period, and
+//! restores the timer if the holder returns.
 //!
 //! The grace begins when the connection broke, but not before this leader's term, and not long before the
 //! report arrived: what delayed the report may also have delayed a renewal. [`super::orphans`] decides which
@@ -9,14 +10,13 @@ use std::time::Duration;
 use quorate_kv::KvGrant;
 use tokio::time::Instant;
 
-use super::orphans::{Break, Orphans, Spared};
+use super::orphans::{Break, Orphans, Restored};
 use super::request::{LeaseAction, LeaseRequest};
 use super::timers::{LeaseTimers, Leased};
 
-/// A report that a connection broke is credited with at most this much of its age.
+/// The grace period begins at most this long before the report of the broken connection arrived.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(200);
 
-/// Applies connection reports to the lease timers.
 #[derive(Debug)]
 pub(crate) struct OrphanGuard {
     /// The origin of all times that are stored as durations.
@@ -38,7 +38,7 @@ impl OrphanGuard {
     }
 
     /// Applies a request or report for `lease`. Returns the number of leases that are no longer orphans.
-    pub(crate) fn take(
+    pub(crate) fn apply(
         &mut self,
         timers: &mut LeaseTimers,
         lease: KvGrant,
@@ -46,8 +46,8 @@ impl OrphanGuard {
         arrived: Duration,
     ) -> usize {
         let (connection, timer) = (request.connection, Leased::Kv(lease));
-        let spared = match request.action {
-            LeaseAction::Renew if self.orphans.is_late(lease, connection) => Vec::new(),
+        let restored = match request.action {
+            LeaseAction::Renew if self.orphans.is_from_broken(lease, connection) => Vec::new(),
             LeaseAction::Renew => match timers.renew(timer, arrived) {
                 Some(_) => self.orphans.renewed(lease, connection, arrived),
                 None => Vec::new(),
@@ -58,23 +58,23 @@ impl OrphanGuard {
             LeaseAction::HolderDisconnected { at, host } => {
                 let at = self.since_start(at);
                 let broke = Break { connection, host, at };
-                let (is_orphan, spared) = self.orphans.check_break(lease, broke);
+                let (is_orphan, restored) = self.orphans.check_break(lease, broke);
                 let begins = at.max(arrived.saturating_sub(REPORT_AGE_MAX)).max(self.since);
-                if is_orphan && let Some(expires_at) = timers.suspect(timer, begins, self.grace) {
+                if is_orphan && let Some(expires_at) = timers.shorten(timer, begins, self.grace) {
                     self.orphans.orphaned(lease, broke, expires_at);
                 }
-                spared
+                restored
             }
             LeaseAction::TimeToLive | LeaseAction::HolderReconnected { .. } => Vec::new(),
         };
-        clear(timers, &spared)
+        restore(timers, &restored)
     }
 
     /// Records that a client on `host` has reconnected. Returns the number of leases that are no longer
     /// orphans.
     pub(crate) fn on_reconnected(&mut self, timers: &mut LeaseTimers, host: u64, at: Instant) -> usize {
-        let spared = self.orphans.on_reconnected(host, self.since_start(at));
-        clear(timers, &spared)
+        let restored = self.orphans.on_reconnected(host, self.since_start(at));
+        restore(timers, &restored)
     }
 
     pub(crate) fn is_orphan(&self, lease: KvGrant) -> bool {
@@ -90,11 +90,11 @@ impl OrphanGuard {
     }
 }
 
-fn clear(timers: &mut LeaseTimers, spared: &[Spared]) -> usize {
-    for (lease, expires_at) in spared {
-        timers.clear(Leased::Kv(*lease), *expires_at);
+fn restore(timers: &mut LeaseTimers, restored: &[Restored]) -> usize {
+    for (lease, expires_at) in restored {
+        timers.extend_to(Leased::Kv(*lease), *expires_at);
     }
-    spared.len()
+    restored.len()
 }
 
 #[cfg(test)]
@@ -139,7 +139,7 @@ mod tests {
                 connection,
                 action,
             };
-            self.guard.take(&mut self.timers, LEASE, request, ms(arrived))
+            self.guard.apply(&mut self.timers, LEASE, request, ms(arrived))
         }
 
         fn on_disconnected(&self, at: u64) -> LeaseAction {
@@ -155,7 +155,7 @@ mod tests {
             ("reported at once", 20_000, 20_000, 21_000),
             ("reported soon", 20_000, 20_150, 21_000),
             ("reported late", 20_000, 25_000, 25_800),
-            ("before the leader's term", 9_900, 10_050, 11_000),
+            ("broke before the leader's term", 9_900, 10_050, 11_000),
             ("a clock that runs ahead", 20_100, 20_000, 21_100),
             ("the TTL ends first", 69_500, 69_600, 70_000),
         ];
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spared_lease_gets_its_timer_back() {
+    fn a_restored_lease_gets_its_timer_back() {
         let mut leader = Leader::new();
         let broke = leader.on_disconnected(20_000);
         leader.report(1, broke, 20_100);
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(
             leader.report(1, LeaseAction::Renew, 20_600),
             0,
-            "from before the break"
+            "a renewal sent before the break must not restore the lease"
         );
         assert_eq!(leader.timers.next_due(), Some(ms(21_000)));
         let at = leader.started + ms(20_500);

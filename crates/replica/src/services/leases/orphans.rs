@@ -2,17 +2,17 @@
 //! I/O.
 //!
 //! A broken connection orphans a lease only if it was the last to renew the lease, and its program has shown
-//! no sign of life since the break. A sign of life spares all leases of that connection, because they belong
-//! to one program. There are two signs:
+//! no sign of life since the break. A sign of life restores all leases of that connection, because they
+//! belong to one program. There are two signs:
 //!
-//! - Another connection renews one of the leases, after the break or up to [`MOVED_WITHIN`] before it. The
+//! - Another connection renews one of the leases, after the break or up to [`MOVE_SLACK`] before it. The
 //!   program has moved to that connection and closed the old one.
-//! - The same host opens a keepalive stream and sends nothing, after the break or up to [`BACK_BEFORE`]
+//! - The same host opens a keepalive stream and sends nothing, after the break or up to [`RECONNECT_SLACK`]
 //!   before it. etcd's Go and Java clients do this: they reopen the stream after half a second, but renew a
 //!   lease only a third of its TTL after the last renewal.
 //!
-//! Signs and reports carry their age, and may arrive in any order from any replica with the same result. In
-//! doubt, a lease keeps its TTL. The timers are in [`super::timers`], and each replica detects the broken
+//! Signs and reports carry their age, and may arrive in any order from any replica with the same result. When
+//! in doubt, a lease keeps its TTL. The timers are in [`super::timers`], and each replica detects the broken
 //! connections of its own clients.
 //!
 //! Times are durations since an arbitrary start, so that the tests need no clock.
@@ -23,10 +23,10 @@ use std::time::Duration;
 use quorate_kv::KvGrant;
 
 /// A program that has moved to another connection closes the old one within this.
-const MOVED_WITHIN: Duration = Duration::from_secs(2);
+const MOVE_SLACK: Duration = Duration::from_secs(2);
 /// On a busy host, a replica may notice a broken connection this long after another has seen the client
 /// return.
-const BACK_BEFORE: Duration = Duration::from_millis(500);
+const RECONNECT_SLACK: Duration = Duration::from_millis(500);
 /// The limit on stored signs of life. Beyond it the oldest is evicted, and breaks before that sign are
 /// ignored.
 const SIGNS_MAX: usize = 16_384;
@@ -47,7 +47,6 @@ struct Renewal {
     at: Duration,
 }
 
-/// A broken connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Break {
     pub(crate) connection: u64,
@@ -64,47 +63,47 @@ struct Orphan {
 }
 
 /// A lease that is no longer an orphan, and its restored expiry time.
-pub(crate) type Spared = (KvGrant, Duration);
+pub(crate) type Restored = (KvGrant, Duration);
 
 impl Orphans {
     /// Whether this connection has broken, so that its renewal was sent before the break.
-    pub(crate) fn is_late(&self, lease: KvGrant, connection: u64) -> bool {
+    pub(crate) fn is_from_broken(&self, lease: KvGrant, connection: u64) -> bool {
         let orphan = self.orphans.get(&lease);
         connection != 0 && orphan.is_some_and(|orphan| orphan.broke.connection == connection)
     }
 
-    pub(crate) fn renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
+    pub(crate) fn renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Restored> {
         let before = self.holders.insert(lease, Renewal { connection, at });
-        let mut spared = Vec::new();
+        let mut restored = Vec::new();
         if let Some(orphan) = self.orphans.remove(&lease) {
-            spared.push((lease, orphan.expires_at));
-            spared.extend(self.record_sign(SignOfLife::Connection(orphan.broke.connection), at));
+            restored.push((lease, orphan.expires_at));
+            restored.extend(self.record_sign(SignOfLife::Connection(orphan.broke.connection), at));
         }
         match before {
             Some(before) if before.connection != connection && before.connection != 0 => {
-                spared.extend(self.record_sign(SignOfLife::Connection(before.connection), at));
+                restored.extend(self.record_sign(SignOfLife::Connection(before.connection), at));
             }
             _ => {}
         }
-        spared
+        restored
     }
 
     /// Records an earlier renewal that a replica reports because this leader may not know of it.
-    pub(crate) fn on_renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
+    pub(crate) fn on_renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Restored> {
         let is_newer = self.holders.get(&lease).is_none_or(|known| known.at < at);
-        match is_newer && !self.is_late(lease, connection) {
+        match is_newer && !self.is_from_broken(lease, connection) {
             true => self.renewed(lease, connection, at),
             false => Vec::new(),
         }
     }
 
     /// Records that `host` opened a keepalive stream and sent nothing on it.
-    pub(crate) fn on_reconnected(&mut self, host: u64, at: Duration) -> Vec<Spared> {
+    pub(crate) fn on_reconnected(&mut self, host: u64, at: Duration) -> Vec<Restored> {
         self.record_sign(SignOfLife::Host(host), at)
     }
 
     /// Returns whether the break orphans `lease`, and the leases that turn out to have a live holder.
-    pub(crate) fn check_break(&mut self, lease: KvGrant, broke: Break) -> (bool, Vec<Spared>) {
+    pub(crate) fn check_break(&mut self, lease: KvGrant, broke: Break) -> (bool, Vec<Restored>) {
         let Break { connection, host, at } = broke;
         if self.signs.is_unknown(at) {
             return (false, Vec::new());
@@ -114,11 +113,11 @@ impl Orphans {
         {
             // Another connection renewed it last. If it did so after the break or shortly before, the program
             // has moved to that connection.
-            let spared = match known.at + MOVED_WITHIN >= at {
+            let restored = match known.at + MOVE_SLACK >= at {
                 true => self.record_sign(SignOfLife::Connection(connection), known.at),
                 false => Vec::new(),
             };
-            return (false, spared);
+            return (false, restored);
         }
         let signs = [SignOfLife::Connection(connection), SignOfLife::Host(host)];
         let is_alive = signs
@@ -142,23 +141,23 @@ impl Orphans {
         self.orphans.remove(&lease);
     }
 
-    fn record_sign(&mut self, sign: SignOfLife, at: Duration) -> Vec<Spared> {
+    fn record_sign(&mut self, sign: SignOfLife, at: Duration) -> Vec<Restored> {
         self.signs.note(sign, at);
-        let is_spared = |orphan: &Orphan| {
+        let is_restored = |orphan: &Orphan| {
             let matches_sign = match sign {
                 SignOfLife::Connection(connection) => orphan.broke.connection == connection,
                 SignOfLife::Host(host) => orphan.broke.host == host,
             };
             matches_sign && orphan.broke.at <= at + sign.slack()
         };
-        let spared = self.orphans.iter().filter(|(_, orphan)| is_spared(orphan));
-        let spared: Vec<Spared> = spared
+        let restored = self.orphans.iter().filter(|(_, orphan)| is_restored(orphan));
+        let restored: Vec<Restored> = restored
             .map(|(lease, orphan)| (*lease, orphan.expires_at))
             .collect();
-        for (lease, _) in &spared {
+        for (lease, _) in &restored {
             self.orphans.remove(lease);
         }
-        spared
+        restored
     }
 }
 
@@ -174,8 +173,8 @@ impl SignOfLife {
     /// How long before a break the sign may come.
     fn slack(self) -> Duration {
         match self {
-            Self::Connection(_) => MOVED_WITHIN,
-            Self::Host(_) => BACK_BEFORE,
+            Self::Connection(_) => MOVE_SLACK,
+            Self::Host(_) => RECONNECT_SLACK,
         }
     }
 }
@@ -238,11 +237,10 @@ mod tests {
 
     #[derive(Debug, Clone, Copy)]
     enum Event {
-        Renewed(i64, u64, u64),
-        Reported(i64, u64, u64),
-        /// Lease, connection, when.
-        Disconnect(i64, u64, u64),
-        Reconnect(u64, u64),
+        Renewed(i64, u64, u64),    // Lease, connection, time in ms.
+        Reported(i64, u64, u64),   // An earlier renewal, with the same fields.
+        Disconnect(i64, u64, u64), // Lease, connection, time in ms.
+        Reconnect(u64, u64),       // Host, time in ms.
     }
     use Event::{Disconnect, Reconnect, Renewed, Reported};
 
@@ -250,8 +248,8 @@ mod tests {
     fn orphans(events: &[Event]) -> Vec<i64> {
         let mut orphans = Orphans::default();
         for event in events {
-            let spared = match *event {
-                Renewed(id, by, at) if !orphans.is_late(lease(id), by) => {
+            let restored = match *event {
+                Renewed(id, by, at) if !orphans.is_from_broken(lease(id), by) => {
                     orphans.renewed(lease(id), by, ms(at))
                 }
                 Renewed(..) => Vec::new(),
@@ -263,14 +261,14 @@ mod tests {
                         host: HOST,
                         at: ms(at),
                     };
-                    let (is_orphan, spared) = orphans.check_break(lease(id), broke);
+                    let (is_orphan, restored) = orphans.check_break(lease(id), broke);
                     if is_orphan {
                         orphans.orphaned(lease(id), broke, END);
                     }
-                    spared
+                    restored
                 }
             };
-            assert!(spared.iter().all(|(_, expires_at)| *expires_at == END));
+            assert!(restored.iter().all(|(_, expires_at)| *expires_at == END));
         }
         (0..10).filter(|id| orphans.is_orphan(lease(*id))).collect()
     }
@@ -278,19 +276,19 @@ mod tests {
     #[test]
     fn a_break_orphans_a_lease_unless_its_holder_is_alive() {
         let cases: &[(&str, &[Event], &[i64])] = &[
-            ("nothing is known of it", &[Disconnect(1, 1, 10)], &[1]),
+            ("no known renewal", &[Disconnect(1, 1, 10)], &[1]),
             (
-                "its holder's connection broke",
+                "the holder's connection broke",
                 &[Renewed(1, 1, 5), Disconnect(1, 1, 10)],
                 &[1],
             ),
             (
-                "another keeps it",
+                "another connection renewed the lease last",
                 &[Renewed(1, 1, 5), Renewed(1, 2, 6), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
-                "it was renewed once by another, and then by its holder",
+                "another connection renewed once, then the holder renewed again",
                 &[
                     Renewed(1, 1, 5),
                     Renewed(1, 2, 6),
@@ -300,12 +298,12 @@ mod tests {
                 &[1],
             ),
             (
-                "it is renewed on another connection",
+                "another connection renews after the break",
                 &[Renewed(1, 1, 5), Disconnect(1, 1, 10), Renewed(1, 2, 20)],
                 &[],
             ),
             (
-                "or on an unknown connection",
+                "an unknown connection renews after the break",
                 &[Renewed(1, 1, 5), Disconnect(1, 1, 10), Renewed(1, 0, 20)],
                 &[],
             ),
@@ -328,7 +326,7 @@ mod tests {
                 &[3],
             ),
             (
-                "the same, reported in the other order",
+                "the program renews another lease, and the break is reported later",
                 &[
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
@@ -339,12 +337,12 @@ mod tests {
                 &[],
             ),
             (
-                "a new leader hears of both, in either order",
+                "a new leader hears of the break, then of a renewal elsewhere",
                 &[Disconnect(1, 1, 10), Disconnect(2, 1, 10), Reported(2, 2, 20)],
                 &[],
             ),
             (
-                "the same, in the other order",
+                "a new leader hears of a renewal elsewhere, then of the break",
                 &[Reported(2, 2, 20), Disconnect(1, 1, 10), Disconnect(2, 1, 10)],
                 &[],
             ),
@@ -359,7 +357,7 @@ mod tests {
                 &[1],
             ),
             (
-                "the program moved, and closed its connection then",
+                "the program moved, and then closed its old connection",
                 &[
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
@@ -369,7 +367,7 @@ mod tests {
                 &[],
             ),
             (
-                "the same, as a new leader hears of it",
+                "a new leader hears that the program moved shortly before the break",
                 &[
                     Disconnect(1, 1, 2_006),
                     Disconnect(2, 1, 2_006),
@@ -378,43 +376,43 @@ mod tests {
                 &[],
             ),
             (
-                "a client is back",
+                "the host reconnects after the break",
                 &[Disconnect(1, 1, 10), Reconnect(HOST, 20)],
                 &[],
             ),
             (
-                "it is known to be back first",
+                "the reconnect is reported before the break",
                 &[Reconnect(HOST, 20), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
-                "it was back before its old connection's end was noticed",
+                "the host reconnected shortly before the break was noticed",
                 &[Reconnect(HOST, 9), Disconnect(1, 1, 509)],
                 &[],
             ),
             (
-                "it came long before the break",
+                "the host connected long before the break",
                 &[Reconnect(HOST, 9), Disconnect(1, 1, 510)],
                 &[1],
             ),
-            ("another host's", &[Disconnect(1, 1, 10), Reconnect(7, 20)], &[1]),
+            ("wrong host", &[Disconnect(1, 1, 10), Reconnect(7, 20)], &[1]),
             (
-                "an old report of its holder",
+                "a report older than another connection's renewal",
                 &[Renewed(1, 2, 8), Reported(1, 1, 5), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
-                "a newer report",
+                "a newer report names another connection",
                 &[Reported(1, 1, 5), Reported(1, 2, 8), Disconnect(1, 1, 10)],
                 &[],
             ),
             (
-                "reported twice",
+                "the break is reported twice",
                 &[Disconnect(1, 1, 10), Disconnect(1, 1, 10)],
                 &[1],
             ),
             (
-                "reported again after it was renewed elsewhere",
+                "the break is reported again after a renewal elsewhere",
                 &[Disconnect(1, 1, 10), Renewed(1, 2, 20), Disconnect(1, 1, 10)],
                 &[],
             ),
@@ -447,7 +445,7 @@ mod tests {
     #[test]
     fn a_break_older_than_an_evicted_sign_is_ignored() {
         let mut orphans = Orphans::default();
-        for host in 0..=u64::try_from(SIGNS_MAX).expect("few") {
+        for host in 0..=u64::try_from(SIGNS_MAX).expect("fits") {
             orphans.on_reconnected(1_000 + host, ms(100 + host));
         }
         let broke = |at| Break {

@@ -79,7 +79,7 @@ impl HolderEvent {
 pub(crate) enum LeaseStatus {
     Absent,
     Alive(KvLeaseTime),
-    /// Its expiry has been proposed. It will soon be gone, or be renewable again.
+    /// The lease's expiry has been proposed. The lease will soon be gone, or be renewable again.
     Expiring,
 }
 

@@ -41,8 +41,8 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Opens a session, and fences any live session of the same worker. After an unknown outcome, open again:
-    /// that fences the session that may have been opened.
+    /// Opens a session, and fences (ends for good) any live session of the same worker. After an unknown
+    /// outcome, open again: that fences the session that may have been opened.
     pub async fn open(
         &self,
         worker: Worker,
@@ -72,8 +72,8 @@ impl Sessions {
         deadline: Instant,
     ) -> Result<Result<Grant, Rejection>, Unavailable> {
         let arrived = Instant::now();
-        self.barrier.pass(deadline).await?;
-        // The image is as new as the barrier, so a session that is not in it has ended.
+        self.barrier.wait(deadline).await?;
+        // After the read barrier the state is current, so a session that is not in it has ended.
         let image = self.applied_state.image();
         if !image.session_is_live(session, epoch) {
             return Ok(Err(Rejection::Coordinator(CoordinatorRejection::SessionFenced {

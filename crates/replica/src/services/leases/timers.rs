@@ -2,7 +2,7 @@
 //!
 //! A lease whose expiry has been proposed is never renewed, because the log may already have ended it. A
 //! renewal counts from its arrival, not from its confirmation, but never from before the timers started.
-//! Suspecting a lease can only shorten its timer, and a renewal clears the suspicion.
+//! A broken connection can only shorten a timer, and a renewal restores the full TTL.
 //!
 //! Times are durations since an arbitrary start, so that the tests need no clock.
 
@@ -91,7 +91,7 @@ impl LeaseTimers {
         !self.awaited.is_empty()
     }
 
-    /// The awaited leases with their idle time at `until`, the first to run out first.
+    /// The leases not yet renewed in this term, with their idle time at `until`, in order of expiry.
     pub(crate) fn idle(&self, until: Duration) -> Vec<Idle> {
         let awaited = self.timers.iter().filter(|(lease, _)| self.is_awaited(**lease));
         let mut awaited: Vec<_> = awaited.collect();
@@ -111,11 +111,11 @@ impl LeaseTimers {
             let ends = (since + timer.ttl).saturating_sub(idle);
             timer.ttl_ends = timer.ttl_ends.min(ends);
             timer.inherited_ends = Some(timer.ttl_ends);
-            self.suspect(lease, ends, Duration::ZERO);
+            self.shorten(lease, ends, Duration::ZERO);
         }
     }
 
-    /// When the TTL runs out, whatever a grace period or an extension says.
+    /// When the TTL runs out, ignoring any grace period or extension.
     pub(crate) fn ttl_ends(&self, lease: Leased) -> Option<Duration> {
         Some(self.timers.get(&lease)?.ttl_ends)
     }
@@ -178,7 +178,7 @@ impl LeaseTimers {
 
     /// Expires the lease after at most `grace` unless it is renewed, because its holder's connection broke.
     /// Returns the previous expiry time, or `None` if the lease cannot be renewed anyway.
-    pub(crate) fn suspect(&mut self, lease: Leased, now: Duration, grace: Duration) -> Option<Duration> {
+    pub(crate) fn shorten(&mut self, lease: Leased, now: Duration, grace: Duration) -> Option<Duration> {
         let timer = self.timers.get_mut(&lease).filter(|timer| !timer.expiring)?;
         let before = timer.expires_at;
         let ends = before.min(now + grace);
@@ -188,8 +188,8 @@ impl LeaseTimers {
         Some(before)
     }
 
-    /// Clears a suspicion: the lease expires no earlier than `expires_at`.
-    pub(crate) fn clear(&mut self, lease: Leased, expires_at: Duration) {
+    /// Moves the lease's expiry to `expires_at`, unless it is later already.
+    pub(crate) fn extend_to(&mut self, lease: Leased, expires_at: Duration) {
         if let Some(timer) = self.timers.get_mut(&lease).filter(|timer| !timer.expiring) {
             self.due.remove(&(timer.expires_at, lease));
             timer.expires_at = timer.expires_at.max(expires_at);
@@ -291,8 +291,8 @@ mod tests {
         assert_eq!(timers.renew(A, ms(100)), None);
         assert_eq!(timers.left(A, ms(100)), None);
         assert!(!timers.is_renewable(A));
-        timers.suspect(A, ms(100), ms(0));
-        assert_eq!(timers.take_due(ms(500), 10), [], "it is proposed once");
+        timers.shorten(A, ms(100), ms(0));
+        assert_eq!(timers.take_due(ms(500), 10), [], "A is due only once");
     }
 
     #[test]
@@ -300,17 +300,17 @@ mod tests {
         let mut timers = running();
         assert_eq!(timers.take_due(ms(100), 10), [A]);
         timers.put_back(&[A, B]);
-        assert_eq!(timers.renew(A, ms(101)), Some(TTL), "it can be renewed again");
-        assert_eq!(timers.len(), 1, "an unknown lease is not made up");
+        assert_eq!(timers.renew(A, ms(101)), Some(TTL), "A is renewable again");
+        assert_eq!(timers.len(), 1, "the unknown lease B gets no timer");
     }
 
     #[test]
-    fn suspicion_shortens_and_renewal_clears_it() {
+    fn a_renewal_restores_a_shortened_timer() {
         let mut timers = running();
-        timers.suspect(A, ms(10), ms(20));
+        timers.shorten(A, ms(10), ms(20));
         assert_eq!(timers.next_due(), Some(ms(30)));
-        timers.suspect(A, ms(20), ms(500));
-        assert_eq!(timers.next_due(), Some(ms(30)), "suspicion never lengthens");
+        timers.shorten(A, ms(20), ms(500));
+        assert_eq!(timers.next_due(), Some(ms(30)), "shorten never extends");
         assert_eq!(timers.renew(A, ms(25)), Some(TTL));
         assert_eq!(timers.next_due(), Some(ms(125)));
     }
@@ -318,25 +318,25 @@ mod tests {
     #[test]
     fn start_new_keeps_an_existing_timer() {
         let mut timers = running();
-        timers.suspect(A, ms(10), ms(20));
+        timers.shorten(A, ms(10), ms(20));
         timers.start_new(A, TTL, ms(15));
-        assert_eq!(timers.next_due(), Some(ms(30)), "the suspicion stands");
+        assert_eq!(timers.next_due(), Some(ms(30)), "A stays shortened");
         timers.start_new(B, TTL, ms(15));
         assert_eq!(timers.len(), 2);
     }
 
     #[test]
-    fn clearing_a_suspicion_restores_the_timer() {
+    fn extending_restores_a_shortened_timer() {
         let mut timers = running();
-        assert_eq!(timers.suspect(A, ms(10), ms(20)), Some(ms(100)));
-        timers.clear(A, ms(100));
+        assert_eq!(timers.shorten(A, ms(10), ms(20)), Some(ms(100)));
+        timers.extend_to(A, ms(100));
         assert_eq!(timers.next_due(), Some(ms(100)));
         assert_eq!(timers.renew(A, ms(20)), Some(TTL));
-        timers.clear(A, ms(100));
-        assert_eq!(timers.next_due(), Some(ms(120)), "it never shortens");
+        timers.extend_to(A, ms(100));
+        assert_eq!(timers.next_due(), Some(ms(120)), "extend never shortens");
         timers.take_due(ms(120), 10);
-        assert_eq!(timers.suspect(A, ms(120), ms(20)), None);
-        timers.clear(A, ms(500));
+        assert_eq!(timers.shorten(A, ms(120), ms(20)), None);
+        timers.extend_to(A, ms(500));
         assert_eq!(timers.next_due(), None, "an expiring lease stays expiring");
     }
 
@@ -362,7 +362,7 @@ mod tests {
         }
         assert_eq!(timers.left(A, ms(1_005)), Some(ms(35)));
         assert_eq!(timers.left(B, ms(1_005)), Some(TTL), "the renewal came first");
-        timers.clear(A, ms(5_000));
+        timers.extend_to(A, ms(5_000));
         assert_eq!(
             timers.idle(ms(1_070)),
             [(A, ms(130))],

@@ -36,7 +36,6 @@ pub(crate) struct MemberChanges {
 
 #[derive(Debug, Clone, PartialEq)]
 enum Attempt {
-    /// The attempt ended with this result.
     Response(Result<MemberList, MemberError>),
     /// The change may have been sent, but no response arrived.
     Lost,
@@ -198,24 +197,24 @@ mod tests {
             node: NodeId(4),
             why: "it is not connected".to_owned(),
         };
-        // The attempt; the result and `maybe_executed` after it; and the result if an earlier attempt was
-        // lost.
+        // Columns: the name, the attempt, the result with `maybe_executed` if this is the first attempt, and
+        // the result if an earlier attempt was lost.
         let cases = [
             (
-                "done",
+                "success",
                 response(Ok(Vec::new())),
                 (Some(Ok(Vec::new())), false),
                 Some(Ok(Vec::new())),
             ),
             (
-                "another leads",
+                "another replica leads",
                 response(Err(MemberError::NotLeader)),
                 (None, false),
                 None,
             ),
             ("lost", Attempt::Lost, (None, true), None),
             (
-                "unknown",
+                "the outcome is unknown",
                 response(Err(MemberError::OutcomeUnknown)),
                 (None, true),
                 None,
@@ -248,7 +247,7 @@ mod tests {
             );
             assert_eq!(maybe_executed, maybe_executed_after, "{name}");
             let mut maybe_executed = true;
-            assert_eq!(final_result(attempt, &mut maybe_executed), later, "{name}, later");
+            assert_eq!(final_result(attempt, &mut maybe_executed), later, "{name}, retry");
             assert!(maybe_executed, "{name}: the flag is never cleared");
         }
     }

@@ -57,7 +57,7 @@ impl MemberManager {
         self.call(|done| Request::Change(change, done)).await
     }
 
-    /// Records the name and addresses that the process `boot` of a member is configured with.
+    /// Records a member's configured name and addresses. `boot` identifies the process that reports them.
     pub(crate) async fn publish(&self, member: Member, boot: BootId) -> Result<(), MemberError> {
         self.call(|done| Request::Publish(member, boot, done)).await
     }
@@ -75,7 +75,6 @@ impl MemberManager {
     }
 }
 
-/// Applies membership changes, one at a time.
 pub(crate) struct MemberManagerTask {
     pub(crate) consensus: Consensus,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -189,14 +188,15 @@ impl MemberManagerTask {
         }
     }
 
-    /// The state after a read barrier, so that a deposed leader cannot admit a replica based on stale state.
+    /// The state after a ReadIndex round, so that a deposed leader cannot admit a replica based on stale
+    /// state.
     async fn current_state(&self) -> Result<Image, MemberError> {
-        let passed = self.barrier.pass(Instant::now() + CHANGE_TIMEOUT).await;
+        let passed = self.barrier.wait(Instant::now() + CHANGE_TIMEOUT).await;
         let confirmed = passed.map_err(|_| MemberError::NotLeader)?;
         Ok(self.applied_state.image_with(confirmed.index))
     }
 
-    /// Removes the pending members among `leaving`.
+    /// Removes the pending members (added by an operator, but not fully joined) among `leaving`.
     async fn withdraw(&self, view: &View, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         let pending = self.applied_state.image().pending_members();
         for node in pending::withdrawn(view, &pending, leaving) {
@@ -243,7 +243,7 @@ impl MemberManagerTask {
         if !attributes::needs_write(&view, &member)? {
             return Ok(());
         }
-        // A copy of a data directory must not draw the member's clients to itself.
+        // A copy of a data directory must not publish its addresses in place of the real member's.
         if view.members.len() > 1 {
             let found = identify_peer(
                 &member.name,
@@ -282,7 +282,7 @@ impl MemberManagerTask {
         }
     }
 
-    /// Continues unfinished changes, which no request asks for.
+    /// Periodically continues membership changes that are unfinished.
     async fn check_pending(&self) {
         if !self.is_serving() {
             return;
@@ -325,8 +325,8 @@ impl MemberManagerTask {
         written.unwrap_or(Err(MemberError::OutcomeUnknown))
     }
 
-    /// Allocates a node id that was never used. Founders have small ids, and all others come from the
-    /// cluster's id counter.
+    /// Allocates a node id that was never used. The initial members have small ids, and all others come from
+    /// the cluster's id counter.
     async fn new_id(&self, view: &View) -> Result<NodeId, MemberError> {
         let mut count = 1;
         loop {
@@ -336,12 +336,12 @@ impl MemberManagerTask {
                 .propose(&Command::from(AllocId { count }), None, deadline)
                 .await;
             // An id that was allocated and not used is lost, which harms nothing.
-            let Ok(Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: given }))) =
+            let Ok(Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: len }))) =
                 result.map(|result| result.outcome)
             else {
                 return Err(MemberError::NotLeader);
             };
-            match plan::fresh_id(view, first + (given - 1)) {
+            match plan::fresh_id(view, first + (len - 1)) {
                 Ok(node) => return Ok(node),
                 Err(more) => count = more,
             }

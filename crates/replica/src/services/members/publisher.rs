@@ -1,4 +1,4 @@
-//! Keeps this replica's entry in the membership in line with its configuration. See [`attributes`].
+//! Publishes this replica's configured name and addresses to the cluster's membership. See [`attributes`].
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Publisher {
         }
     }
 
-    /// The entry that this replica should have, if it has another.
+    /// The member record that this replica should have, if the stored record differs.
     fn difference(&mut self) -> Option<Member> {
         let members = self.members.borrow_and_update();
         let stored = members.iter().find(|member| member.node == self.consensus.me)?;

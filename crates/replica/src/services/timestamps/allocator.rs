@@ -2,12 +2,12 @@
 //!
 //! Every timestamp lies in a range that was reserved for this allocator alone, and is above all that it
 //! issued before. The physical part is the current time ([`super::time`]). If more timestamps are requested
-//! than fit in a millisecond, it runs ahead, at most to the end of the reservation. A read barrier, not this
-//! module, decides whether they may be issued.
+//! than fit in a millisecond, it runs ahead, at most to the end of the reservation. The caller must confirm
+//! leadership before it takes timestamps.
 
 use quorate_types::Timestamp;
 
-use super::time::{ClockApart, Clocks, Time};
+use super::time::{ClockApart, Clocks, Time}; // `ClockApart` is the error for excessive clock skew.
 
 /// How far ahead time is reserved. This is also the most that a new leader skips.
 const WINDOW_MS: u64 = 3_000;
@@ -16,7 +16,6 @@ const LOW_MS: u64 = 2_000;
 /// If timestamps were in use this recently before a leader change, the new leader reserves time at once.
 const IN_USE_MS: u64 = 10_000;
 
-/// Issues timestamps from the reserved ranges.
 #[derive(Debug)]
 pub(crate) struct Allocator {
     time: Time,
@@ -65,7 +64,7 @@ impl Allocator {
         Ok(Some(Timestamp(first)))
     }
 
-    /// Whether [`Self::need`] should be called.
+    /// Whether reserved time is running low, so that [`Self::need`] should be called.
     pub(crate) fn is_low(&self) -> bool {
         self.is_low
     }
@@ -93,7 +92,7 @@ impl Allocator {
         if from > self.end {
             // The gap belongs to another leader, or to a proposal of this one whose result was lost.
             self.next = self.next.max(from);
-            self.time.pass(from_ms);
+            self.time.skip_to(from_ms);
         }
         self.end = Timestamp::first_of(until_ms).0;
         self.is_low = until_ms == from_ms;
@@ -125,7 +124,7 @@ mod tests {
     }
 
     /// An allocator that has reserved its first three seconds.
-    fn begun() -> Allocator {
+    fn with_reservation() -> Allocator {
         let mut allocator = Allocator::begin(0, at(0));
         allocator.reserved(0, START_MS + 3_000);
         allocator
@@ -133,23 +132,23 @@ mod tests {
 
     #[test]
     fn timestamps_rise_within_what_is_reserved() {
-        let all = 1 << 18;
-        // When, how many, and the first.
+        let whole_ms = 1 << 18;
+        // Columns: the time in ms, the count, and the first timestamp as (ms, logical part).
         let cases = [
             (0, 1, Some((0, 0))),
             (0, 5, Some((0, 1))),
             (0, 1, Some((0, 6))),
             (7, 2, Some((7, 0))),
-            // Over the end of the millisecond.
-            (7, all, Some((7, 2))),
+            // This request spills into the next millisecond.
+            (7, whole_ms, Some((7, 2))),
             (7, 1, Some((8, 2))),
             (8, 1, Some((8, 3))),
-            (2_998, all, Some((2_998, 0))),
-            (2_998, all, Some((2_999, 0))),
+            (2_998, whole_ms, Some((2_998, 0))),
+            (2_998, whole_ms, Some((2_999, 0))),
             (2_998, 1, None),
             (3_000, 1, None),
         ];
-        let mut allocator = begun();
+        let mut allocator = with_reservation();
         for (ms, count, want) in cases {
             assert_eq!(parts(allocator.take(count, at(ms))), want, "{count} at {ms}");
         }
@@ -159,7 +158,7 @@ mod tests {
 
     #[test]
     fn time_is_reserved_ahead_only_while_timestamps_are_in_use() {
-        let mut allocator = begun();
+        let mut allocator = with_reservation();
         let need = |allocator: &mut Allocator, ms| match allocator.need(at(ms)) {
             Need::Reserve(until_ms) => Some(until_ms - START_MS),
             Need::Nothing => None,
@@ -180,18 +179,18 @@ mod tests {
 
     #[test]
     fn an_exhausted_window_waits_for_the_clock() {
-        let mut allocator = begun();
-        while allocator.take(1 << 18, at(0)).expect("near").is_some() {}
+        let mut allocator = with_reservation();
+        while allocator.take(1 << 18, at(0)).expect("no clock skew").is_some() {}
         assert_eq!(allocator.need(at(0)), Need::Wait);
         assert_eq!(allocator.need(at(1)), Need::Reserve(START_MS + 3_001));
     }
 
     #[test]
     fn a_new_leader_begins_above_the_old_bound_at_once() {
-        let mut old = begun();
+        let mut old = with_reservation();
         assert!(old.take(1, at(50)).is_ok());
         let mut new = Allocator::begin(START_MS + 3_000, at(51));
-        assert_eq!(parts(new.take(1, at(51))), None, "nothing is its own yet");
+        assert_eq!(parts(new.take(1, at(51))), None, "nothing is reserved yet");
         let Need::Reserve(until_ms) = new.need(at(51)) else {
             panic!("timestamps were in use just now");
         };
@@ -204,7 +203,7 @@ mod tests {
 
     #[test]
     fn time_reserved_by_others_is_skipped() {
-        let mut allocator = begun();
+        let mut allocator = with_reservation();
         allocator.reserved(START_MS + 9_000, START_MS + 9_000);
         assert_eq!(allocator.need(at(1)), Need::Reserve(START_MS + 12_000));
         assert_eq!(parts(allocator.take(1, at(1))), None);

@@ -3,10 +3,10 @@
 //!
 //! - *Unique.* A reservation is a log entry, which gives its range to one proposer.
 //! - *Increasing.* A leader issues only what it reserved in its own term, which lies above all earlier
-//!   reservations. A deposed leader may have time left, but each batch passes a read barrier first, so its
-//!   successor had issued nothing when the request arrived.
-//! - *One term.* Reserved time is dropped when the term ends, and a barrier of another term does not release
-//!   it.
+//!   reservations. A deposed leader may have time left, but each batch first waits for a read barrier (a
+//!   ReadIndex round), so its successor had issued nothing when the request arrived.
+//! - *One term.* Reserved time is dropped when the term ends, and serves only requests whose read barrier was
+//!   in that term.
 
 mod allocator;
 mod time;
@@ -46,7 +46,7 @@ pub enum NoTimestamps {
     /// The cluster rejected the reservation.
     #[error(transparent)]
     Refused(Rejection),
-    /// The leader's clock cannot be right.
+    /// The leader's clock is too far from the cluster's timestamps.
     #[error(transparent)]
     Clock(ClockApart),
 }
@@ -68,10 +68,10 @@ struct Reservations {
 
 /// Why a request was not served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Held {
-    /// It must wait for the next update.
+enum Unmet {
+    /// The request must wait for more reserved time.
     Waiting,
-    /// The term of its barrier has ended.
+    /// The term of the request's read barrier has ended.
     TermEnded,
 }
 
@@ -117,22 +117,22 @@ impl TimestampOracle {
         term: Term,
         counts: &[u32],
         firsts: &mut Vec<Timestamp>,
-    ) -> Result<Option<Held>, ClockApart> {
+    ) -> Result<Option<Unmet>, ClockApart> {
         let mut leader_term = self.leader_term();
         // Read the clocks under the lock, so that time cannot go back between two callers.
         let clocks = self.clocks();
         let allocator = match leader_term.as_mut() {
             Some(leader_term) if leader_term.term == term => &mut leader_term.allocator,
-            Some(leader_term) if leader_term.term > term => return Ok(Some(Held::TermEnded)),
+            Some(leader_term) if leader_term.term > term => return Ok(Some(Unmet::TermEnded)),
             // This leader has not started its allocator yet.
-            _ => return Ok(Some(Held::Waiting)),
+            _ => return Ok(Some(Unmet::Waiting)),
         };
-        let mut held = None;
+        let mut unmet = None;
         for count in counts {
             match allocator.take(*count, clocks)? {
                 Some(first) => firsts.push(first),
                 None => {
-                    held = Some(Held::Waiting);
+                    unmet = Some(Unmet::Waiting);
                     break;
                 }
             }
@@ -140,7 +140,7 @@ impl TimestampOracle {
         if allocator.is_low() {
             self.low.notify_one();
         }
-        Ok(held)
+        Ok(unmet)
     }
 
     fn with_allocator<T>(&self, act: impl FnOnce(&mut Allocator, Clocks) -> T) -> Option<T> {
@@ -169,7 +169,6 @@ impl TimestampOracle {
     }
 }
 
-/// Reserves time until `end`.
 pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: CancellationToken) {
     let reserving = async {
         loop {
@@ -226,16 +225,16 @@ impl Timestamps {
         counts: &[u32],
         deadline: Instant,
     ) -> Result<Result<Vec<Timestamp>, NoTimestamps>, Unavailable> {
-        let term = self.barrier.pass(deadline).await?.term;
+        let term = self.barrier.wait(deadline).await?.term;
         let mut updates = self.oracle.updates.subscribe();
         let mut leadership = self.leadership.clone();
         let mut firsts = Vec::with_capacity(counts.len());
         loop {
             match self.oracle.take(term, &counts[firsts.len()..], &mut firsts) {
                 Ok(None) => return Ok(Ok(firsts)),
-                Ok(Some(Held::Waiting)) => {}
-                Ok(Some(Held::TermEnded)) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
-                Err(apart) => return Ok(Err(NoTimestamps::Clock(apart))),
+                Ok(Some(Unmet::Waiting)) => {}
+                Ok(Some(Unmet::TermEnded)) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
+                Err(skew) => return Ok(Err(NoTimestamps::Clock(skew))),
             }
             let waited = async {
                 tokio::select! {

@@ -6,7 +6,7 @@
 //! - If the wall clock is ahead by up to a second, the time catches up at once. If it is further ahead, the
 //!   time runs at twice the speed of the monotonic clock.
 //! - While the wall clock is behind, the time runs at half the speed of the monotonic clock.
-//! - If the two are more than [`APART_MS_MAX`] apart, requests fail with an error that says what to do.
+//! - If the two are more than [`SKEW_MS_MAX`] apart, requests fail with an error that says what to do.
 //!
 //! Timestamps never decrease, so following a forward jump cannot be undone: a clock that was hours ahead for
 //! a minute would leave them hours ahead. At twice the speed, that minute costs only a minute. Rejecting
@@ -18,7 +18,7 @@
 //! successors with correct clocks reject.
 
 /// How far the wall clock and the time in timestamps may be apart: 400 days.
-const APART_MS_MAX: u64 = 400 * DAY_MS;
+const SKEW_MS_MAX: u64 = 400 * DAY_MS;
 /// If the wall clock is ahead by at most this much, the time catches up at once.
 const STEP_MS_MAX: u64 = 1_000;
 
@@ -80,10 +80,10 @@ impl Time {
         let elapsed = u128::from(clocks.monotonic_ns.saturating_sub(self.monotonic_ns));
         let (wall, steady) = (ns(clocks.wall_ms), self.now_ns + elapsed);
         let (ahead, behind) = (wall.saturating_sub(steady), self.now_ns.saturating_sub(wall));
-        if ahead > ns(APART_MS_MAX) {
+        if ahead > ns(SKEW_MS_MAX) {
             return Err(ClockApart::Ahead { days: days(ahead) });
         }
-        if behind > ns(APART_MS_MAX) {
+        if behind > ns(SKEW_MS_MAX) {
             return Err(ClockApart::Behind { days: days(behind) });
         }
         self.now_ns = if wall < steady {
@@ -98,7 +98,7 @@ impl Time {
     }
 
     /// Skips ahead to `bound_ms`, because earlier timestamps may have been issued.
-    pub(crate) fn pass(&mut self, bound_ms: u64) {
+    pub(crate) fn skip_to(&mut self, bound_ms: u64) {
         self.now_ns = self.now_ns.max(ns(bound_ms));
     }
 }
@@ -136,13 +136,13 @@ mod tests {
         type Readings = &'static [(i64, u64, i64)];
         let cases: &[(&str, i64, Readings)] = &[
             (
-                "as it should be",
+                "both clocks run normally",
                 -500,
                 &[(0, 0, 0), (7, 7, 7), (90_000, 90_000, 90_000)],
             ),
-            ("a step", 0, &[(1_007, 7, 1_007), (1_008, 8, 1_008)]),
+            ("1 s jump", 0, &[(1_007, 7, 1_007), (1_008, 8, 1_008)]),
             (
-                "an hour ahead for ten seconds",
+                "the wall clock is an hour ahead for ten seconds",
                 0,
                 &[
                     (3_600_000, 0, 0),
@@ -153,12 +153,12 @@ mod tests {
                 ],
             ),
             (
-                "an hour ahead for good: it is right",
+                "the wall clock jumps an hour ahead and stays there",
                 0,
                 &[(3_601_000, 1_000, 2_000), (7_200_000, 3_600_000, 7_200_000)],
             ),
             (
-                "an hour back",
+                "the wall clock jumps an hour back",
                 0,
                 &[(-3_599_000, 1_000, 500), (-3_598_000, 2_000, 1_000)],
             ),
@@ -192,11 +192,11 @@ mod tests {
     fn the_time_does_not_depend_on_how_often_it_is_read() {
         let mut time = Time::begin(START_MS, at(START_MS, 0));
         for monotonic in 0..=10_000 {
-            time.advance(at(START_MS + HOUR_MS, monotonic)).expect("near");
+            time.advance(at(START_MS + HOUR_MS, monotonic)).expect("in range");
         }
         assert_eq!(time.advance(at(START_MS, 10_000)), Ok(START_MS + 20_000));
         for monotonic in 10_000..=20_000 {
-            time.advance(at(START_MS, monotonic)).expect("near");
+            time.advance(at(START_MS, monotonic)).expect("in range");
         }
         assert_eq!(time.advance(at(START_MS, 20_000)), Ok(START_MS + 25_000));
     }

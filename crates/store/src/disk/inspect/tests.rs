@@ -113,7 +113,7 @@ async fn no_flipped_bit_makes_any_last_record_look_unfinished() {
         ("a truncation", |store, done| {
             store.truncate_after(Some(at(1, 1)), done)
         }),
-        ("a truncation of all", |store, done| {
+        ("a truncation of all entries", |store, done| {
             store.truncate_after(None, done)
         }),
         ("a purge", |store, done| store.purge_upto(at(1, 1), done)),
@@ -148,7 +148,7 @@ async fn truncation_is_an_unfinished_write_only_in_the_last_chunk() {
                     assert!(found.is_err(), "chunk {number} cut at {bytes}");
                     continue;
                 }
-                // Zeros may follow the last whole record, not a part of one.
+                // Zeros are accepted after a whole record, but may be rejected after a partial record.
                 let Ok(found) = found else {
                     assert!(zeros > 0, "cut at {bytes}");
                     continue;
@@ -261,7 +261,7 @@ async fn a_last_block_of_a_few_bytes_may_be_lost() {
         let found = inspect(&log, true, usize::MAX).map(|found| found.unfinished.map(|end| end.offset));
         match ones {
             0 => {
-                assert_eq!(found.unwrap(), None, "{lost}, {number}: it is whole");
+                assert_eq!(found.unwrap(), None, "{lost}, {number}: no bit lost");
                 flip_every_bit(&log);
                 ending_with_zeros += 1;
             }
@@ -304,7 +304,7 @@ async fn missing_and_foreign_chunks_are_damage() {
     assert!(error.contains("its beginning is missing"), "{error}");
     assert!(
         inspect(&log, false, 0).is_ok(),
-        "unless it was never opened before"
+        "an empty first chunk is valid in a directory that was never opened"
     );
     fs::remove_file(&chunks[0]).unwrap();
     assert!(read_log(&log).unwrap_err().to_string().contains("are missing"));

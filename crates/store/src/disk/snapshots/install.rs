@@ -23,7 +23,7 @@ pub(super) fn install(
     }
     let directory = files_state.snapshots.directory.clone();
     let to = directory.join(file_name(snapshot.id.last));
-    // After a failure from here on, it is unknown which snapshot would survive a crash, so it is a fault.
+    // After a failure from here on, it is unknown which snapshot would survive a crash, so stop the store.
     let installed = fs::rename(from, &to)
         .and_then(|()| sync_directory(&directory))
         .and_then(|()| files_state.sled.write(encode_snapshot(snapshot.id)));

@@ -1,4 +1,4 @@
-//! Reading a snapshot: as checked records, or as raw bytes for another replica.
+//! Reads a snapshot: as checked records, or as raw bytes for another replica.
 
 use std::fs::File;
 use std::io::BufReader;

@@ -1,8 +1,8 @@
 //! Receives a snapshot: writes its chunks to a partial file, from which a transfer can resume, and verifies
 //! the whole file at the end.
 //!
-//! A disk error here is a fault, as it is for the log. A replica that needs a snapshot is sent nothing else
-//! until it has one, so it would otherwise run forever without noticing that it cannot store anything.
+//! A disk error here stops the store, as it does for the log. A replica that needs a snapshot is sent nothing
+//! else until it has one, so it would otherwise run forever without noticing that it cannot store anything.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_replica::{Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, soon, until};
+use crate::harness::{database, in_30s, until};
 use crate::held_network::{Flow, HeldNetwork};
 use crate::paused;
 
@@ -18,7 +18,7 @@ use crate::paused;
 const OLD: usize = 0;
 /// The database that only the new leader has created.
 const NEW_DATABASE: &str = "after";
-/// Lets everything that can happen without a timeout happen.
+/// Long enough to deliver all messages in flight, and too short for any timeout to fire.
 const SETTLE: Duration = Duration::from_millis(10);
 
 fn touches_old(flow: Flow) -> bool {
@@ -31,17 +31,17 @@ async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
     let replicas = paused::cluster(network, &[Profile::Zone, Profile::Lan, Profile::Lan]).await;
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
     let old = replicas[OLD].clone();
-    old.propose(&database("before"), None, soon()).await.unwrap();
+    old.propose(&database("before"), None, in_30s()).await.unwrap();
     sleep(SETTLE).await;
 
     network.hold(|flow| flow.caller == OLD && flow.is_response);
-    tokio::spawn(async move { old.propose(&database("in_flight"), None, soon()).await });
+    tokio::spawn(async move { old.propose(&database("in_flight"), None, in_30s()).await });
     sleep(SETTLE).await;
     network.hold(touches_old);
 
     let new = until("a new leader", || (1..3).find(serves)).await;
     let create = database(NEW_DATABASE);
-    let created = replicas[new].propose(&create, None, soon()).await;
+    let created = replicas[new].propose(&create, None, in_30s()).await;
     created.unwrap().outcome.unwrap();
     assert!(serves(&OLD), "the old leader must not have noticed");
     replicas

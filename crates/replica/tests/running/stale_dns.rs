@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::harness::soon;
+use crate::harness::in_30s;
 use crate::paused::run;
 use crate::pods::{Pods, host};
 
-/// On a paused clock. DNS stays stale for the whole test.
-const SOON: Duration = Duration::from_secs(4);
+/// The time within which a replaced pod must be ready, on a paused clock, although DNS stays stale.
+const READY_WITHIN: Duration = Duration::from_secs(4);
 
 #[test]
 fn all_pods_are_replaced_while_their_names_stay_stale() {
@@ -23,7 +23,7 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
                 if is_negative {
                     pods.net().dns.remove(&host(ordinal));
                 }
-                // In the last round, these two have never been able to resolve each other.
+                // In the last round, the two other pods have never been able to resolve each other.
                 for other in (0..3).filter(|other| *other != ordinal) {
                     pods.write(other, &format!("without_{ordinal}_at_{other}")).await;
                 }
@@ -33,8 +33,8 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
                     pods.refresh_service();
                 }
                 let took = pods.ready(&[ordinal]).await;
-                assert!(took < SOON, "q-{ordinal}: {took:?}");
-                sleep(SOON).await;
+                assert!(took < READY_WITHIN, "q-{ordinal}: {took:?}");
+                sleep(READY_WITHIN).await;
             }
         });
     }
@@ -50,7 +50,7 @@ fn a_pod_that_lost_its_volume_rejoins_while_its_name_is_stale() {
         pods.write(1, "before").await;
         pods.start(0).await;
         let took = pods.ready(&[0]).await;
-        assert!(took < SOON, "{took:?}");
+        assert!(took < READY_WITHIN, "{took:?}");
         pods.write(0, "after").await;
     });
 }
@@ -64,15 +64,15 @@ fn a_source_address_that_is_not_the_peers_is_never_used() {
         pods.net().source = Some(pods.ips[&1]);
         pods.delete(2).await;
         pods.start(2).await;
-        sleep(SOON).await;
+        sleep(READY_WITHIN).await;
         let client_address = |ordinal| format!("{}:2379", host(ordinal));
         assert_eq!(pods.replica(0).client_ips(), [(client_address(1), pods.ips[&1])]);
 
         pods.refresh_dns();
         pods.ready(&[2]).await;
-        sleep(SOON).await;
+        sleep(READY_WITHIN).await;
         let ips = pods.replica(0).client_ips();
         assert!(ips.contains(&(client_address(2), pods.ips[&2])), "{ips:?}");
-        pods.replica(2).read_anywhere(soon()).await.unwrap();
+        pods.replica(2).read_anywhere(in_30s()).await.unwrap();
     });
 }

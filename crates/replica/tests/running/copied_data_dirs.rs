@@ -1,5 +1,5 @@
-//! Copies of data directories take no part in the original cluster: at another address, beside the original,
-//! or in its place.
+//! A replica that starts from a copied data directory must stay out of the original cluster, whether it runs
+//! at another address, beside the original, or in its place.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::paused::run;
 use crate::pods::{Pods, SERVICE, host};
 
 const ALL: [usize; 3] = [0, 1, 2];
-/// A copy of pod `n` has the slot `COPY + n`.
+/// A copy of pod `n` runs in the slot (an address and a volume) numbered `COPY + n`.
 const COPY: usize = 10;
-/// On a paused clock. Longer than any timeout or period of the checks.
-const A_WHILE: Duration = Duration::from_secs(5);
+/// Longer than any timeout or interval of the checks that detect copies. The clock is paused.
+const SETTLE: Duration = Duration::from_secs(5);
 
 async fn formed() -> Pods {
     let mut pods = Pods::default();
@@ -29,7 +29,7 @@ fn leader(pods: &Pods) -> usize {
 
 /// Asserts that the process runs no Raft, and returns the reason that it gives.
 #[track_caller]
-fn held_back(pods: &Pods, slot: usize) -> String {
+fn why_not_ready(pods: &Pods, slot: usize) -> String {
     assert_eq!(pods.replica(slot).identity(), None);
     match pods.replica(slot).readiness() {
         Readiness::NotReady { why } => why,
@@ -45,8 +45,8 @@ async fn fault(pods: &Pods, slot: usize) -> String {
 /// Drops, or stops dropping, new connections between `slot` and each of `others`.
 fn cut(pods: &Pods, slot: usize, others: &[usize], is_cut: bool) {
     for other in others {
-        let (one, other) = (pods.ips[&slot], pods.ips[other]);
-        for pair in [(one, other), (other, one)] {
+        let (own, other) = (pods.ips[&slot], pods.ips[other]);
+        for pair in [(own, other), (other, own)] {
             match is_cut {
                 true => pods.net().dropped.insert(pair),
                 false => pods.net().dropped.remove(&pair),
@@ -59,7 +59,7 @@ fn cut(pods: &Pods, slot: usize, others: &[usize], is_cut: bool) {
 async fn roll_back(pods: &mut Pods, ordinal: usize) {
     pods.copy_volume(ordinal, COPY);
     pods.write(ordinal, "forgotten").await;
-    sleep(A_WHILE).await;
+    sleep(SETTLE).await;
     pods.stop(ordinal).await;
     pods.copy_volume(COPY, ordinal);
 }
@@ -73,24 +73,24 @@ fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
             let ip = pods.schedule(COPY + ordinal);
             pods.net().dns.insert(format!("q-{ordinal}.drill.svc"), vec![ip]);
         }
-        // The copy of this replica finds no process at its address.
+        // Stop replica 0, so that its copy finds no process at the original address.
         pods.stop(0).await;
         for ordinal in ALL {
             let config = pods.config(ordinal, &ALL, false, "drill.svc");
             pods.start_as(COPY + ordinal, config).await;
         }
-        // Even a hint at a copy leads nowhere.
+        // Make all connections seem to come from a copy. Peers must still not use that address.
         pods.net().source = Some(pods.ips[&(COPY + 1)]);
         for (returning, leaving) in [(0, 1), (1, 2), (2, 0)] {
             pods.start(returning).await;
             pods.ready(&ALL).await;
             pods.stop(leaving).await;
-            sleep(A_WHILE).await;
+            sleep(SETTLE).await;
             pods.write(returning, &format!("without_{leaving}")).await;
             assert_eq!(pods.replica(returning).client_ips().len(), 1);
         }
         for ordinal in ALL {
-            let why = held_back(&pods, COPY + ordinal);
+            let why = why_not_ready(&pods, COPY + ordinal);
             for part in [
                 "not at its address",
                 &host(ordinal),
@@ -110,7 +110,7 @@ fn another_spelling_of_the_own_address_works() {
         for ordinal in ALL {
             pods.stop(ordinal).await;
         }
-        // No member runs that could call it.
+        // Restart under another domain name. No other member is running that could call the first one.
         for ordinal in ALL {
             let config = pods.config(ordinal, &ALL, false, "peers.svc.cluster.local");
             pods.start_as(ordinal, config).await;
@@ -134,10 +134,10 @@ fn a_clone_stays_out_even_when_the_original_stops() {
             pods.copy_volume(original, COPY);
             pods.start_as(COPY, pods.config(original, &ALL, false, SERVICE))
                 .await;
-            sleep(A_WHILE).await;
+            sleep(SETTLE).await;
             pods.stop(original).await;
-            sleep(A_WHILE).await;
-            let why = held_back(&pods, COPY);
+            sleep(SETTLE).await;
+            let why = why_not_ready(&pods, COPY);
             assert!(why.contains("another process is running"), "{why}");
             pods.start(original).await;
             pods.ready(&ALL).await;
@@ -155,8 +155,8 @@ fn a_clone_that_started_out_of_reach_stops_when_it_reaches_a_peer() {
         pods.schedule(COPY);
         cut(&pods, COPY, &ALL, true);
         pods.start_as(COPY, pods.config(0, &ALL, false, SERVICE)).await;
-        sleep(A_WHILE).await;
-        assert!(pods.replica(COPY).identity().is_some(), "it cannot know yet");
+        sleep(SETTLE).await;
+        assert!(pods.replica(COPY).identity().is_some(), "the clone must run");
         cut(&pods, COPY, &ALL, false);
         let why = fault(&pods, COPY).await;
         assert!(why.contains("another process is running"), "{why}");
@@ -173,8 +173,8 @@ fn a_rolled_back_replica_stays_out_until_it_rejoins_empty() {
             let old = (leader(&pods) + usize::from(!was_leader)) % 3;
             roll_back(&mut pods, old).await;
             pods.start(old).await;
-            sleep(A_WHILE).await;
-            let why = held_back(&pods, old);
+            sleep(SETTLE).await;
+            let why = why_not_ready(&pods, old);
             assert!(why.contains("an older copy"), "{why}");
             pods.write((old + 1) % 3, "without_it").await;
 
@@ -194,17 +194,17 @@ fn the_peers_remember_a_stored_index_across_a_rolling_restart() {
         for ordinal in [1, 2] {
             pods.stop(ordinal).await;
             pods.start(ordinal).await;
-            sleep(A_WHILE).await;
+            sleep(SETTLE).await;
             pods.ready(&[1, 2]).await;
         }
         pods.start(0).await;
-        sleep(A_WHILE).await;
-        assert!(held_back(&pods, 0).contains("an older copy"));
+        sleep(SETTLE).await;
+        assert!(why_not_ready(&pods, 0).contains("an older copy"));
     });
 }
 
 #[test]
-fn a_rolled_back_replica_that_cannot_ask_stops_at_the_first_call() {
+fn a_rolled_back_replica_that_cannot_dial_stops_when_a_peer_calls_it() {
     run(async {
         let mut pods = formed().await;
         let leader = leader(&pods);
@@ -229,16 +229,16 @@ fn a_rolled_back_replica_elects_no_follower_that_lacks_an_acknowledged_write() {
         let (old, behind) = ((leader + 1) % 3, (leader + 2) % 3);
         pods.stop(behind).await;
         roll_back(&mut pods, old).await;
-        // It can call the leader, but the leader cannot send it entries.
+        // The lagging follower can call the leader, but the leader cannot send it entries.
         let pair = (pods.ips[&leader], pods.ips[&behind]);
         pods.net().dropped.insert(pair);
         pods.start(behind).await;
-        sleep(A_WHILE).await;
+        sleep(SETTLE).await;
         pods.stop(leader).await;
 
         pods.start(old).await;
-        sleep(A_WHILE).await;
-        assert!(held_back(&pods, old).contains("an older copy"));
+        sleep(SETTLE).await;
+        assert!(why_not_ready(&pods, old).contains("an older copy"));
         assert!(!pods.replica(behind).leadership().borrow().is_me);
     });
 }

@@ -1,5 +1,5 @@
-//! The failure detector in whole clusters. The clock is paused, so the times are those of the protocol and
-//! not of the machine.
+//! Tests of how followers detect and replace an unresponsive leader. The clock is paused, so the measured
+//! times depend only on the protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_replica::{ChangeReason, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{database, soon};
+use crate::harness::{database, in_30s};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -36,7 +36,7 @@ fn leader(replicas: &[Replica]) -> usize {
 /// Forwards a write through `replica`, and returns how long it took.
 async fn write(replica: &Replica, name: &str) -> Duration {
     let began = Instant::now();
-    let decided = replica.propose_anywhere(database(name), soon()).await;
+    let decided = replica.propose_anywhere(database(name), in_30s()).await;
     decided.unwrap().0.unwrap();
     began.elapsed()
 }

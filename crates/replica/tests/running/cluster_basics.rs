@@ -10,7 +10,7 @@ use quorate_types::ClientId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Group, TIMEOUT, database, soon};
+use crate::harness::{Group, TIMEOUT, database, in_30s};
 
 #[tokio::test]
 async fn one_replica_alone_forms_and_serves() {
@@ -19,7 +19,7 @@ async fn one_replica_alone_forms_and_serves() {
         group.propose(0, database("books")).await,
         Ok(Reply::Coordinator(CoordinatorReply::DatabaseCreated { .. }))
     ));
-    let image = group.replica(0).read(soon()).await.unwrap();
+    let image = group.replica(0).read(in_30s()).await.unwrap();
     assert_eq!(image.describe_database("books").unwrap().name, "books");
 }
 
@@ -31,7 +31,7 @@ async fn three_replicas_form_in_any_order_and_agree() {
     }
     let leader = group.leader().await;
     group.propose(leader, database("books")).await.unwrap();
-    let want = group.replica(leader).read(soon()).await.unwrap();
+    let want = group.replica(leader).read(in_30s()).await.unwrap();
     for index in 0..3 {
         let same = async {
             loop {
@@ -86,7 +86,7 @@ async fn a_follower_redirects_to_the_leader() {
     );
     let error = group
         .replica(follower)
-        .propose(&database("x"), None, soon())
+        .propose(&database("x"), None, in_30s())
         .await
         .unwrap_err();
     let Unavailable::NotLeader {
@@ -98,7 +98,7 @@ async fn a_follower_redirects_to_the_leader() {
     assert_eq!(hint.client_address, group.listed[leader].client_address);
     let error = group
         .replica(follower)
-        .read(soon())
+        .read(in_30s())
         .await
         .map(|_| ())
         .unwrap_err();
@@ -113,7 +113,7 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     group.disk(leader).stall(true);
-    // The others have it on their disks, so it is acknowledged.
+    // The write is acknowledged, because both followers have it on their disks.
     group.propose(leader, database("books")).await.unwrap();
     let replaced = async {
         loop {
@@ -125,8 +125,8 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership() {
     };
     let next = timeout(TIMEOUT, replaced)
         .await
-        .expect("another one leads in time");
-    let image = group.replica(next).read(soon()).await.unwrap();
+        .expect("another replica becomes the leader in time");
+    let image = group.replica(next).read(in_30s()).await.unwrap();
     assert!(image.describe_database("books").is_ok());
     let change = group.replica(next).status().last_change.unwrap();
     assert_eq!(change.reason, ChangeReason::Transfer);
@@ -145,7 +145,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
         let next = group.leader().await;
         println!("round {round}: took over after {:?}", crashed.elapsed());
         assert_ne!(next, leader);
-        let image = group.replica(next).read(soon()).await.unwrap();
+        let image = group.replica(next).read(in_30s()).await.unwrap();
         assert!(image.describe_database(&name).is_ok(), "round {round}");
         let change = group.replica(next).status().last_change.unwrap();
         println!("{change:?}");
@@ -161,7 +161,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 
 /// Either follower is enough to confirm a read.
 #[tokio::test]
-async fn a_leader_reads_on_whichever_follower_is_gone() {
+async fn a_leader_serves_reads_while_either_follower_is_down() {
     let mut group = Group::started(3).await;
     for distance in [1, 2, 1] {
         let leader = group.leader().await;
@@ -171,10 +171,10 @@ async fn a_leader_reads_on_whichever_follower_is_gone() {
             let command = Command::from(AllocId { count: 1 });
             let written = group
                 .replica(leader)
-                .propose(&command, None, soon())
+                .propose(&command, None, in_30s())
                 .await
                 .unwrap();
-            let image = group.replica(leader).read(soon()).await.unwrap();
+            let image = group.replica(leader).read(in_30s()).await.unwrap();
             assert!(image.position() >= Some(written.index), "without {follower}");
         }
         group.start(follower).await;
@@ -194,12 +194,12 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
     let request = RequestId {
         client,
         sequence: 1,
-        floor: 1,
+        floor: 1, // The client's lowest sequence number in flight.
     };
     let command = Command::from(AllocId { count: 10 });
     let first = group
         .replica(leader)
-        .propose(&command, Some(request), soon())
+        .propose(&command, Some(request), in_30s())
         .await
         .unwrap()
         .outcome;
@@ -207,7 +207,7 @@ async fn a_repeated_request_is_executed_once_across_a_crash() {
     let next = group.leader().await;
     let second = group
         .replica(next)
-        .propose(&command, Some(request), soon())
+        .propose(&command, Some(request), in_30s())
         .await
         .unwrap()
         .outcome;
@@ -232,7 +232,7 @@ async fn proposals_wait_through_an_election() {
         let replica = group.replica(index).clone();
         tokio::spawn(async move {
             replica
-                .propose(&database(&format!("held{index}")), None, soon())
+                .propose(&database(&format!("held{index}")), None, in_30s())
                 .await
         })
     };
@@ -254,7 +254,7 @@ async fn proposals_wait_through_an_election() {
         }
     }
     let next = group.leader().await;
-    let image = group.replica(next).read(soon()).await.unwrap();
+    let image = group.replica(next).read(in_30s()).await.unwrap();
     let held = group
         .nodes
         .keys()
@@ -313,7 +313,7 @@ async fn leadership_is_transferred_on_request() {
     timeout(TIMEOUT, linked).await.expect("the replicas link");
     let new = group
         .replica(leader)
-        .transfer_leadership(None, soon())
+        .transfer_leadership(None, in_30s())
         .await
         .unwrap();
     assert_ne!(
@@ -342,7 +342,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
         group.propose(leader, command).await.unwrap();
     }
     group.start(lagging).await;
-    let want = group.replica(leader).read(soon()).await.unwrap();
+    let want = group.replica(leader).read(in_30s()).await.unwrap();
     let caught_up = async {
         loop {
             if let Ok(stale) = group.replica(lagging).read_stale()
@@ -353,13 +353,13 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let image = timeout(TIMEOUT, caught_up).await.expect("it catches up");
+    let image = timeout(TIMEOUT, caught_up).await.expect("follower catches up");
     if image.position() == want.position() {
         assert_eq!(image.digest(), want.digest());
     }
     assert!(
         group.replica(lagging).status().purged.is_some(),
-        "the log was purged, so a snapshot did it"
+        "the log was purged, so the follower must have installed a snapshot"
     );
 }
 
@@ -370,7 +370,7 @@ async fn watchers_see_every_change_once_also_on_a_follower() {
     let follower = (leader + 1) % 3;
     let from = group
         .replica(leader)
-        .read(soon())
+        .read(in_30s())
         .await
         .unwrap()
         .revision()
@@ -407,13 +407,13 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     };
     let sessions = group.replica(leader).sessions().unwrap();
     let grant = sessions
-        .open(worker.clone(), 1_000, soon())
+        .open(worker.clone(), 1_000, in_30s())
         .await
         .unwrap()
         .unwrap();
     assert_eq!(
         sessions
-            .renew(grant.session, grant.epoch, soon())
+            .renew(grant.session, grant.epoch, in_30s())
             .await
             .unwrap()
             .unwrap(),
@@ -423,17 +423,17 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     group.crash(leader);
     let next = group.leader().await;
     let sessions = group.replica(next).sessions().unwrap();
-    let renewed = sessions.renew(grant.session, grant.epoch, soon()).await.unwrap();
+    let renewed = sessions.renew(grant.session, grant.epoch, in_30s()).await.unwrap();
     assert_eq!(
         renewed.unwrap(),
         grant,
         "the session is the same at the next leader"
     );
 
-    let second = sessions.open(worker, 1_000, soon()).await.unwrap().unwrap();
+    let second = sessions.open(worker, 1_000, in_30s()).await.unwrap().unwrap();
     assert!(second.epoch > grant.epoch);
     let fenced = sessions
-        .renew(grant.session, grant.epoch, soon())
+        .renew(grant.session, grant.epoch, in_30s())
         .await
         .unwrap()
         .unwrap_err();
@@ -449,7 +449,7 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     let gone = async {
         while group
             .replica(next)
-            .read(soon())
+            .read(in_30s())
             .await
             .unwrap()
             .session(second.session)
@@ -460,5 +460,5 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     };
     timeout(TIMEOUT, gone)
         .await
-        .expect("a suspect that is not renewed dies");
+        .expect("a session whose stream broke expires unless it is renewed");
 }

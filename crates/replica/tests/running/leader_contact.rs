@@ -1,5 +1,5 @@
 //! A replica notices when it cannot reach a working leader, and does not mistake a failover for that.
-//! It is not ready then, nor while it is behind.
+//! Such a replica also reports that it is not ready.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_replica::{Contact, Profile, Readiness, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
-use crate::harness::{soon, until};
+use crate::harness::{in_30s, until};
 use crate::held_network::{Flow, HeldNetwork};
 use crate::paused;
 
@@ -31,7 +31,7 @@ fn not_ready(replicas: &[Replica]) -> Vec<usize> {
 
 #[test]
 fn a_replica_without_a_working_leader_notices() {
-    // Replica 0 leads. Replicas, the held flows, seconds to notice, and the replicas that notice.
+    // Replica 0 leads. Columns: name, cluster size, blocked traffic, seconds to wait, replicas that notice.
     let cases: [(&str, usize, fn(Flow) -> bool, u64, &[usize]); 4] = [
         ("cut off", 3, |flow| flow.caller == 2 || flow.callee == 2, 4, &[2]),
         ("cannot dial", 3, |flow| flow.caller == 2, 4, &[2]),
@@ -104,7 +104,7 @@ fn slow_disks_cut_no_replica_off() {
                     sleep(Duration::from_secs(4)).await;
                     disks.iter().for_each(|disk| disk.stall(false));
                 };
-                let (written, ()) = tokio::join!(replicas[0].propose(&write, None, soon()), sync);
+                let (written, ()) = tokio::join!(replicas[0].propose(&write, None, in_30s()), sync);
                 written.unwrap();
             }
             for contact in contacts {
@@ -145,14 +145,14 @@ fn replicas_stay_ready_under_writes_and_after_a_transfer() {
         for leader in [1, 2] {
             let (_, node) = replicas[leader].identity().unwrap();
             replicas[leader - 1]
-                .transfer_leadership(Some(node), soon())
+                .transfer_leadership(Some(node), in_30s())
                 .await
                 .unwrap();
             sleep(Duration::from_millis(10)).await;
-            // For longer than a check of the leader is valid.
+            // Keep writing for longer than one successful check of the leader stays valid.
             for _ in 0..80 {
                 let write = Command::from(AllocId { count: 1 });
-                replicas[leader].propose(&write, None, soon()).await.unwrap();
+                replicas[leader].propose(&write, None, in_30s()).await.unwrap();
                 assert_eq!(not_ready(&replicas), Vec::<usize>::new());
                 sleep(Duration::from_millis(50)).await;
             }

@@ -5,11 +5,11 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{Readiness, SnapshotEvery};
 
-use crate::harness::{Group, put, soon, until};
+use crate::harness::{Group, put, in_30s, until};
 
 #[tokio::test]
 async fn an_interrupted_snapshot_transfer_resumes() {
-    for (name, had_halves) in [("half", 1), ("all of it", 2)] {
+    for (name, received_halves) in [("half received", 1), ("all received", 2)] {
         let mut group = Group::new(3);
         group.snapshot = SnapshotEvery {
             entries: 400,
@@ -28,22 +28,22 @@ async fn an_interrupted_snapshot_transfer_resumes() {
         let mut file = group.nodes[&leader].store.open_snapshot().await.unwrap().unwrap();
         let id = file.snapshot().id;
         assert!(id.bytes > 2 << 20, "{name}: {id:?}");
-        let had = (id.bytes * had_halves / 2) as usize;
+        let received = (id.bytes * received_halves / 2) as usize;
         let mut bytes = Vec::new();
-        while bytes.len() < had {
+        while bytes.len() < received {
             bytes.extend(
-                file.read_range(bytes.len() as u64, had - bytes.len())
+                file.read_range(bytes.len() as u64, received - bytes.len())
                     .await
                     .unwrap(),
             );
         }
         group.received = Some((id, bytes));
         group.start(behind).await;
-        // Calls are held for a leader, but not for the replica's own start.
-        until("its Raft runs", || group.replica(behind).identity()).await;
+        // A read waits for a leader but not for the replica's own start, so wait for that here.
+        until("the follower starts", || group.replica(behind).identity()).await;
 
-        let want = group.replica(leader).read(soon()).await.unwrap();
-        let got = group.replica(behind).read_anywhere(soon()).await.unwrap();
+        let want = group.replica(leader).read(in_30s()).await.unwrap();
+        let got = group.replica(behind).read_anywhere(in_30s()).await.unwrap();
         assert_eq!(got.content_digest(), want.content_digest(), "{name}");
         assert_eq!(group.nodes[&behind].store.snapshot().unwrap().id, id, "{name}");
     }
@@ -56,20 +56,20 @@ async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
     let behind = (leader + 1) % 3;
     group.crash(behind);
     let replica = group.replica(leader);
-    let write = |number| replica.propose_anywhere(put(number, 8 * 1_024), soon());
+    let write = |number| replica.propose_anywhere(put(number, 8 * 1_024), in_30s());
     let written = join_all((0..1_000).map(write)).await;
     let last = written.into_iter().map(|written| written.unwrap().1).max();
     group.start(behind).await;
 
     let replica = group.replica(behind);
     let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
-    let applied = until("it is ready", is_ready).await;
+    let applied = until("the follower is ready", is_ready).await;
     assert!(applied >= last, "ready at {applied:?} of {last:?}");
 }
 
 #[tokio::test]
 async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
-    // Three times as many as a ready replica may lack.
+    // Thousands of entries to write: three times as many as a ready replica may lack.
     const THOUSANDS: u64 = 15;
     for (name, entries) in [("from the log", 1_000_000), ("from a snapshot", 10_000)] {
         let mut group = Group::new(3);
@@ -82,7 +82,7 @@ async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
         group.crash(behind);
         let replica = group.replica(leader);
         for _ in 0..THOUSANDS {
-            let write = |_| replica.propose_anywhere(Command::from(AllocId { count: 1 }), soon());
+            let write = |_| replica.propose_anywhere(Command::from(AllocId { count: 1 }), in_30s());
             for written in join_all((0..1_000).map(write)).await {
                 written.unwrap().0.unwrap();
             }
@@ -91,7 +91,7 @@ async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
 
         let replica = group.replica(behind);
         let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
-        let applied = until("it is ready", is_ready).await;
+        let applied = until("the follower is ready", is_ready).await;
         let applied = applied.map_or(0, |applied| applied.0);
         assert!(applied >= (THOUSANDS - 5) * 1_000, "{name}: ready at {applied}");
     }

@@ -7,13 +7,13 @@ use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{put, soon, until};
+use crate::harness::{put, in_30s, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
 const PROFILES: [Profile; 3] = [Profile::Zone; 3];
 const BEHIND: usize = 2;
-/// What the follower lacks.
+/// The total size of the values that the follower misses.
 const BYTES: usize = 6_000_000;
 /// A heartbeat then waits in the link's queue for up to 130 ms, which is more than two heartbeat intervals.
 const BYTES_PER_SECOND: f64 = 500_000.0;
@@ -28,7 +28,7 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
         replicas[BEHIND].stop().await;
         let mut last = None;
         for key in 0..values {
-            let written = leader.propose(&put(key, BYTES / values), None, soon()).await;
+            let written = leader.propose(&put(key, BYTES / values), None, in_30s()).await;
             last = Some(written.unwrap().index);
         }
         sleep(Duration::from_secs(1)).await;
@@ -46,7 +46,7 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
             leader.read(deadline).await.expect("the leader serves reads");
             let written = leader.propose(&put(values, 1), None, deadline).await;
             written.expect("the leader serves writes");
-            // Long enough for the leader's lease to depend on heartbeats alone.
+            // Sleep long enough for the leader's lease to depend on heartbeats alone.
             sleep(Duration::from_secs(2)).await;
         }
         assert_eq!(
@@ -55,7 +55,7 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
             "there was an election"
         );
         assert!(begun.elapsed() > transfer / 2, "the link was not slow");
-        follower.read_anywhere(soon()).await.unwrap();
+        follower.read_anywhere(in_30s()).await.unwrap();
         store.snapshot().is_some()
     })
 }

@@ -1,4 +1,4 @@
-//! Proposals reach the log in the order in which they arrived, also when an election holds them.
+//! Proposals reach the log in the order in which they arrived, also when an election delays them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorate_types::Index;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::harness::{database, soon, until};
+use crate::harness::{database, in_30s, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -15,12 +15,12 @@ use crate::paused;
 const NEW: usize = 1;
 /// Writes that arrive during the election, which must stay within one election timeout.
 const HELD: usize = 25;
-/// Long enough to spread the writes over many batches.
+/// The pause between writes, which is long enough to spread them over many batches.
 const GAP: Duration = Duration::from_millis(4);
 
 fn write(replica: &Replica, number: usize) -> JoinHandle<Index> {
     let (replica, command) = (replica.clone(), database(&format!("db{number}")));
-    tokio::spawn(async move { replica.propose(&command, None, soon()).await.unwrap().index })
+    tokio::spawn(async move { replica.propose(&command, None, in_30s()).await.unwrap().index })
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn writes_held_during_an_election_keep_their_order() {
         // The candidate does not receive its votes yet.
         network.hold(|flow| flow.caller == NEW && flow.is_response);
         let (_, node) = new.identity().unwrap();
-        tokio::spawn(async move { old.transfer_leadership(Some(node), soon()).await });
+        tokio::spawn(async move { old.transfer_leadership(Some(node), in_30s()).await });
         let leadership = new.leadership();
         until("an election", || {
             leadership.borrow().leader.is_none().then_some(())
@@ -45,7 +45,7 @@ fn writes_held_during_an_election_keep_their_order() {
             writes.push(write(new, number));
             sleep(GAP).await;
         }
-        assert!(!writes.iter().any(JoinHandle::is_finished), "all are held");
+        assert!(!writes.iter().any(JoinHandle::is_finished), "writes must wait");
 
         // Later writes must not overtake them either.
         network.hold(|_| false);
