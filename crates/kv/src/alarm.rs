@@ -3,7 +3,7 @@
 use quorate_format::v1;
 use quorate_state::{Rows, Table, TableTag, codes, stored_row, stored_struct};
 
-/// One row for all alarms, so that a write pays for one lookup.
+/// One row for all alarms, so that checking a write against them costs one lookup.
 pub(crate) const ALARMS: Table<(), Alarms> = Table::new(TableTag::KvAlarms);
 
 codes! {

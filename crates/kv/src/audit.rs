@@ -5,7 +5,7 @@ use quorate_state::{Inconsistency, Metadata};
 use crate::alarm::ALARMS;
 use crate::pending_member::PENDING;
 
-/// Checks that the alarms and pending members decode, and that the members' ids were allocated.
+/// Checks that these rows decode, that the alarms are sorted, and that the members' ids were allocated.
 pub fn audit_rows(metadata: &Metadata) -> Result<(), Inconsistency> {
     let unreadable = |key: &[u8], value: &[u8]| Inconsistency::Row {
         key: key.to_vec(),
@@ -19,7 +19,8 @@ pub fn audit_rows(metadata: &Metadata) -> Result<(), Inconsistency> {
         let member = PENDING
             .decode(&key, value)
             .ok_or_else(|| unreadable(&key, value))?;
-        if member.node.0 > metadata.counters.last_id {
+        let is_allocated = member.node.0 <= metadata.counters.last_id;
+        if !is_allocated {
             return Err(Inconsistency::Counter {
                 number: member.node.0,
             });

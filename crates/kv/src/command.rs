@@ -28,7 +28,7 @@ pub enum KvCommand {
     RevokeLease { lease: i64 },
     /// Ends the etcd leases that expired at the leader, and deletes the keys of each in a separate revision.
     ExpireLeases {
-        /// Leases that have since ended or been granted again are skipped.
+        /// The expired leases. Those that have since ended or been granted again are skipped.
         grants: Vec<KvGrant>,
     },
     /// Compacts the history of the etcd keys.
@@ -157,7 +157,7 @@ pub enum KvAuthChange {
     },
     GrantPermission {
         role: String,
-        /// `None` is rejected when the command is applied, so that errors keep their order of precedence.
+        /// `None` is rejected when the command is applied, so that errors are reported in etcd's order.
         permission: Option<KvPermission>,
     },
     RevokePermission {
@@ -181,15 +181,15 @@ pub enum KvReply {
     Compacted {
         revision: u64,
     },
-    /// `revision` is that of the etcd keys, which a grant does not change.
+    /// `revision` is the store's revision, which a grant does not change.
     LeaseGranted {
         revision: Revision,
     },
-    /// `revision` is that of the etcd keys after the revocation.
+    /// `revision` is the store's revision after the revocation.
     LeaseRevoked {
         revision: Revision,
     },
-    /// `revision` is that of the etcd keys, which a change to users or roles does not affect.
+    /// `revision` is the store's revision, which a change to users or roles does not affect.
     AuthChanged {
         revision: Revision,
     },
@@ -201,7 +201,7 @@ pub enum KvReply {
         /// Whether the member was pending before the command.
         existed: bool,
     },
-    /// `count` is the number of the named grants that still existed.
+    /// `count` is the number of leases that the command ended.
     LeasesExpired {
         count: u64,
     },

@@ -128,7 +128,7 @@ impl KvImport {
 
     /// Builds the store.
     pub fn finish(mut self) -> KvStore {
-        // A watcher catches up by reading the history to its end, so that must be the current revision.
+        // The history must end at the current revision, or watchers never catch up. If not, compact it all.
         let end = self.history.last().map_or(Revision(1), |set| set.revision);
         if end < self.revision && self.compacted < self.revision {
             self.compacted = self.revision;
@@ -149,13 +149,13 @@ impl KvImport {
 }
 
 impl KvStore {
-    /// A copy of the store at a revision that is not lower, compacted there.
+    /// A copy of the store advanced to `revision` and compacted at it. `revision` must not be older.
     #[must_use]
     pub fn at_revision(&self, revision: Revision) -> Self {
         let history = History::restored(revision.next(), []);
         let mut store = with_keys(self, revision, self.rows().rows().clone(), history);
         if revision > self.revision() {
-            // No write made this revision.
+            // No write created this revision, so its change set is empty.
             store.restore_compacted_set(Vec::new());
         }
         store
@@ -166,5 +166,5 @@ impl KvStore {
 fn with_keys(store: &KvStore, revision: Revision, rows: SharedRows, history: History) -> KvStore {
     let parts = |keyspace: &Keyspace<SharedRows>| (keyspace.revision(), keyspace.rows().clone());
     let (leases, auth) = (parts(store.leases()), parts(store.auth_rows()));
-    KvStore::from_parts(revision, rows, history, leases, auth).expect("the users of a state can be read")
+    KvStore::from_parts(revision, rows, history, leases, auth).expect("existing auth rows decode")
 }

@@ -1,8 +1,8 @@
 //! Members that were added before they started.
 //!
 //! A pending member reserves a node id and lets one replica join under it. It is not part of the Raft
-//! membership, so it does not count towards a quorum. The leader removes the row when the replica has joined,
-//! and has been promoted if that was requested.
+//! membership, so it does not count towards a quorum. The leader removes the record once the replica has
+//! joined, and has been promoted if that was requested.
 
 use quorate_format::v1;
 use quorate_state::stored::Stored;
@@ -15,9 +15,9 @@ pub(crate) const PENDING: Table<u64, PendingMember> = Table::new(TableTag::Pendi
 /// of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewMember {
-    /// The name that it must have; empty for any.
+    /// The name that the replica must have; empty allows any name.
     pub name: String,
-    /// The peer address that it must have; empty for any.
+    /// The peer address that the replica must have; empty allows any address.
     pub peer_address: String,
     /// Whether it is promoted to a voter once it has caught up.
     pub promote: bool,
@@ -45,8 +45,8 @@ stored_struct! {
 }
 
 impl PendingMember {
-    /// Whether `member` is this pending member after it has started. Without authentication, it may have
-    /// joined under another id just before it was added.
+    /// Whether `member` is this pending member after it has started. The name and address count too: without
+    /// authentication, a replica may have joined under another id just before it was added.
     pub fn started_as(&self, member: &Member) -> bool {
         member.node == self.node || self.new.matches(member)
     }

@@ -1,9 +1,9 @@
 //! Permission checks.
 //!
-//! A check uses the state that it is given. The API layer checks a request on handoff, to keep denied
-//! requests out of the log. The state machine checks again when it applies the entry, and that check decides.
-//! A transaction is checked as a whole before any of it is evaluated, including both branches and all nested
-//! transactions. Authentication happens in the API layer.
+//! A check uses the state that it is given. The API layer checks a request before proposing it, to keep
+//! denied requests out of the log. The state machine checks again when it applies the entry, and that check
+//! decides. A transaction is checked as a whole before any of it is evaluated, including both branches and
+//! all nested transactions. Authentication happens in the API layer.
 
 #[cfg(test)]
 mod tests;

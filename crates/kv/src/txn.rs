@@ -1,4 +1,4 @@
-//! The commands of the etcd store: transactions, leases, users and roles.
+//! etcd transactions and their results. A row is a key's value with its revisions, version and lease.
 //!
 //! Transactions behave as in etcd. All compares, including nested ones, see the state before the transaction.
 //! Everything is validated before the first write. The operations of the chosen branch run in order, and each
@@ -28,7 +28,7 @@ pub struct KvTxn {
 }
 
 impl KvTxn {
-    /// Whether neither branch writes, so that [`read_txn`](crate::read_txn) can serve it without the log.
+    /// Whether neither branch writes, so that [`crate::read_txn`] can serve it without the log.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
             KvOp::Range(_) => true,
@@ -48,7 +48,7 @@ impl KvTxn {
     }
 
     /// Whether the transaction compares or deletes a range of keys. Range reads do not count, because the
-    /// result budget bounds them.
+    /// limit on the size of a result bounds them.
     pub(crate) fn scans(&self) -> bool {
         self.compares.iter().any(|compare| !compare.range_end.is_empty())
             || self.success.iter().chain(&self.failure).any(|op| match op {
@@ -201,7 +201,8 @@ pub struct KvTxnReply {
     pub revision: Revision,
     /// The result of the outermost transaction.
     pub result: KvTxnResult,
-    /// Ranges and previous values are incomplete; [`rebuild_rows`](crate::rebuild_rows) fills them in.
+    /// Whether range results and previous values were omitted for size. [`crate::rebuild_rows`] restores
+    /// them.
     pub rows_omitted: bool,
 }
 

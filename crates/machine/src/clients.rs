@@ -3,8 +3,8 @@
 //! A client registers under a random id, and gives its writes sequence numbers from 1. If a response is lost,
 //! the client proposes the write again with the same sequence number, perhaps to another leader, so the log
 //! may hold it more than once. The state machine executes the first copy, and returns the cached result for
-//! the others. Each request also carries a floor: the client has received all results below it, and they are
-//! discarded.
+//! the others. Each request also carries a floor, a sequence number below which the client has received all
+//! results. The cached results below the floor are discarded.
 //!
 //! The rules are:
 //! - Rejections are cached too. Suppose that a create is rejected because the name is taken, and the client
@@ -16,7 +16,7 @@
 //! - There are at most [`CLIENTS_MAX`] clients, plus a margin until the leader evicts some, and
 //!   [`CLIENT_RESULTS_MAX`] results for each. The rejection for too many unacknowledged results cannot be
 //!   cached, and means "not executed so far". The client must retry the same sequence number with a higher
-//!   floor. A client with fewer requests in flight never gets it.
+//!   floor. A client with fewer requests in flight never gets this rejection.
 //!
 //! This state is kept outside the keyspaces, so it changes no revision and notifies no watcher.
 
@@ -49,7 +49,7 @@ pub struct IdleClient {
 pub(crate) struct Client {
     /// The client has received the results of all requests below this sequence number.
     pub(crate) floor: u64,
-    /// Log time of its last write, or of its registration.
+    /// The log time (the highest entry timestamp) at the client's last write or registration.
     pub(crate) last_used: LogTime,
     /// The cached results by sequence number. All are at or above the floor.
     pub(crate) results: OrdMap<u64, Bytes>,
@@ -69,7 +69,7 @@ pub(crate) enum Admission {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clients {
     clients: OrdMap<ClientId, Arc<Client>>,
-    /// Recently evicted clients, by order of eviction and by id.
+    /// Recently evicted (retired) clients, by order of eviction and by id.
     retired: OrdMap<u64, ClientId>,
     retired_ids: OrdMap<ClientId, u64>,
     /// The number of cached results of all clients.
@@ -199,11 +199,11 @@ impl Clients {
         if let Some(result) = client.results.get(&sequence) {
             return Admission::Replay(result.clone());
         }
-        let frees_some = client
+        let frees_a_result = client
             .results
             .get_min()
             .is_some_and(|(oldest, _)| *oldest < floor);
-        if client.results.len() >= CLIENT_RESULTS_MAX && !frees_some {
+        if client.results.len() >= CLIENT_RESULTS_MAX && !frees_a_result {
             return Admission::Reject(Rejection::ClientResultsLimit);
         }
         Admission::Execute
@@ -315,7 +315,7 @@ pub struct RequestId {
     pub floor: u64,
 }
 
-/// A registered client, without its cached results.
+/// The digest of a registered client, without its cached results.
 fn client_digest(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
     DigestInput::new(b'c', 32)
         .wide(id.0)
@@ -324,7 +324,6 @@ fn client_digest(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
         .digest()
 }
 
-/// A cached result.
 fn result_digest(id: ClientId, sequence: u64, result: &[u8]) -> u128 {
     DigestInput::new(b'a', 32 + result.len())
         .wide(id.0)
@@ -333,7 +332,6 @@ fn result_digest(id: ClientId, sequence: u64, result: &[u8]) -> u128 {
         .digest()
 }
 
-/// A recently evicted client.
 fn retired_digest(id: ClientId) -> u128 {
     DigestInput::new(b'e', 16).wide(id.0).digest()
 }
@@ -364,6 +362,10 @@ mod tests {
         })
     }
 
+    fn cached_results(log: &Log) -> u64 {
+        log.machine.image().counts().answers
+    }
+
     fn registered() -> Log {
         let mut log = Log::new();
         assert!(log.apply(&Command::RegisterClient { client: C }).is_ok());
@@ -376,7 +378,7 @@ mod tests {
         (format_outcome(applied.outcome), applied.replayed)
     }
 
-    fn ids(log: &mut Log, sequence: u64, floor: u64) -> Outcome {
+    fn allocate_id(log: &mut Log, sequence: u64, floor: u64) -> Outcome {
         let command = Command::from(AllocId { count: 1 });
         log.apply_at(0, request(sequence, floor), &command).outcome
     }
@@ -384,7 +386,7 @@ mod tests {
     #[test]
     fn duplicate_request_gets_the_cached_result_and_is_not_executed() {
         let mut log = registered();
-        let first = ids(&mut log, 1, 1);
+        let first = allocate_id(&mut log, 1, 1);
         let before = log.machine.image();
         let applied = log.apply_at(0, request(1, 1), &create("books"));
         assert_eq!(
@@ -398,12 +400,12 @@ mod tests {
     #[test]
     fn result_is_cached_until_it_is_acknowledged() {
         let mut log = registered();
-        let first = ids(&mut log, 1, 1);
+        let first = allocate_id(&mut log, 1, 1);
         assert_eq!(log.machine.image().cached_result(C, 1), Some(first));
         assert_eq!(log.machine.image().cached_result(C, 2), None);
         assert_eq!(log.machine.image().cached_result(ClientId(1), 1), None);
-        assert!(ids(&mut log, 2, 2).is_ok());
-        assert_eq!(log.machine.image().cached_result(C, 1), None, "below the floor");
+        assert!(allocate_id(&mut log, 2, 2).is_ok());
+        assert_eq!(log.machine.image().cached_result(C, 1), None, "acknowledged");
     }
 
     #[test]
@@ -422,11 +424,11 @@ mod tests {
     fn request_below_the_floor_is_not_executed() {
         let mut log = registered();
         for sequence in 1..=3 {
-            assert!(ids(&mut log, sequence, 1).is_ok());
+            assert!(allocate_id(&mut log, sequence, 1).is_ok());
         }
-        assert_eq!(log.machine.image().counts().answers, 3);
-        assert!(ids(&mut log, 4, 3).is_ok());
-        assert_eq!(log.machine.image().counts().answers, 2);
+        assert_eq!(cached_results(&log), 3);
+        assert!(allocate_id(&mut log, 4, 3).is_ok());
+        assert_eq!(cached_results(&log), 2);
         let below_floor = "request 2 is below the floor 3 that its client has acknowledged; its cached result was discarded";
         assert_eq!(
             send(&mut log, 2, 1, &create("books")),
@@ -442,15 +444,15 @@ mod tests {
     #[test]
     fn requests_may_arrive_out_of_order() {
         let mut log = registered();
-        let second = ids(&mut log, 2, 1);
-        let first = ids(&mut log, 1, 1);
-        assert_eq!((ids(&mut log, 1, 1), ids(&mut log, 2, 1)), (first, second));
+        let second = allocate_id(&mut log, 2, 1);
+        let first = allocate_id(&mut log, 1, 1);
+        assert_eq!((allocate_id(&mut log, 1, 1), allocate_id(&mut log, 2, 1)), (first, second));
     }
 
     #[test]
     fn largest_sequence_number_survives_a_snapshot() {
         let mut log = registered();
-        let result = ids(&mut log, u64::MAX, u64::MAX);
+        let result = allocate_id(&mut log, u64::MAX, u64::MAX);
         assert!(result.is_ok());
         let records = log
             .machine
@@ -458,7 +460,7 @@ mod tests {
             .snapshot_records()
             .map(Ok::<_, std::convert::Infallible>);
         log.machine = Machine::restore(records).expect("just written");
-        assert_eq!(ids(&mut log, u64::MAX, 0), result);
+        assert_eq!(allocate_id(&mut log, u64::MAX, 0), result);
     }
 
     #[test]
@@ -496,13 +498,13 @@ mod tests {
             (unknown.to_owned(), false)
         );
         assert!(!log.machine.image().has_collection("", "books"));
-        assert_eq!(log.machine.image().counts().answers, 0);
+        assert_eq!(cached_results(&log), 0);
     }
 
     #[test]
     fn evicted_client_cannot_register_again() {
         let mut log = registered();
-        assert!(ids(&mut log, 1, 1).is_ok());
+        assert!(allocate_id(&mut log, 1, 1).is_ok());
         let evict = Command::EvictClients {
             clients: vec![IdleClient {
                 client: C,
@@ -515,7 +517,7 @@ mod tests {
         assert_eq!((counts.clients, counts.answers), (0, 0));
         let register = Command::RegisterClient { client: C };
         assert_eq!(log.apply(&register), Err(Rejection::ClientUnknown { client: C }));
-        assert_eq!(ids(&mut log, 1, 1), Err(Rejection::ClientUnknown { client: C }));
+        assert_eq!(allocate_id(&mut log, 1, 1), Err(Rejection::ClientUnknown { client: C }));
     }
 
     #[test]
@@ -527,7 +529,7 @@ mod tests {
         }];
         let evicted = log.apply_at(0, request(1, 1), &Command::EvictClients { clients });
         assert_eq!(evicted.outcome, Ok(Reply::ClientsEvicted { count: 1 }));
-        assert_eq!(log.machine.image().counts().answers, 0);
+        assert_eq!(cached_results(&log), 0);
     }
 
     #[test]
@@ -537,8 +539,8 @@ mod tests {
             client: C,
             last_used: log.machine.image().log_time(),
         }];
-        let ids = Command::from(AllocId { count: 1 });
-        assert!(log.apply_at(5_000, request(1, 1), &ids).outcome.is_ok());
+        let allocate = Command::from(AllocId { count: 1 });
+        assert!(log.apply_at(5_000, request(1, 1), &allocate).outcome.is_ok());
         let evict = Command::EvictClients { clients };
         assert_eq!(log.apply(&evict), Ok(Reply::ClientsEvicted { count: 0 }));
         assert!(log.machine.image().is_registered(C));
@@ -549,13 +551,13 @@ mod tests {
         let mut log = registered();
         let max = CLIENT_RESULTS_MAX as u64;
         for sequence in 1..=max {
-            assert!(ids(&mut log, sequence, 1).is_ok());
+            assert!(allocate_id(&mut log, sequence, 1).is_ok());
         }
-        assert_eq!(ids(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
-        assert!(ids(&mut log, 7, 1).is_ok(), "a duplicate gets its result");
-        assert_eq!(ids(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
-        assert!(ids(&mut log, max + 1, 2).is_ok());
-        assert_eq!(log.machine.image().counts().answers, max);
+        assert_eq!(allocate_id(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
+        assert!(allocate_id(&mut log, 7, 1).is_ok(), "a duplicate gets its result");
+        assert_eq!(allocate_id(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
+        assert!(allocate_id(&mut log, max + 1, 2).is_ok());
+        assert_eq!(cached_results(&log), max);
     }
 
     #[test]

@@ -65,18 +65,18 @@ impl Command {
     }
 }
 
-/// Converts the command of a part, or the arguments that identify one, to a [`Command`].
+/// Implements `From` for [`Command`], from an etcd or coordinator command and from its variants' payloads.
 macro_rules! from_arguments {
-    ($outer:ident($part:ident): $($variant:ident($arguments:ident)),+) => {
-        impl From<$part> for Command {
-            fn from(command: $part) -> Self {
+    ($outer:ident($inner:ident): $($variant:ident($arguments:ident)),+) => {
+        impl From<$inner> for Command {
+            fn from(command: $inner) -> Self {
                 Self::$outer(command)
             }
         }
 
         $(impl From<$arguments> for Command {
             fn from(arguments: $arguments) -> Self {
-                Self::$outer($part::$variant(arguments))
+                Self::$outer($inner::$variant(arguments))
             }
         })+
     };

@@ -1,4 +1,4 @@
-//! The earlier names of the methods of [`Image`], which `quorate::Replica` hands out.
+//! Deprecated aliases for renamed methods of [`Image`], the public read-only view of the state.
 
 use quorate_coordinator::{
     CollectionId, Job, UnassignedWork, Work, WorkKind, WorkState, WorkerId, WorkerUpdate,

@@ -2,14 +2,15 @@
 //!
 //! Replicas that applied the same log have the same digest at the same index. It covers everything that they
 //! must agree on: rows, counters, clients and their cached results, log time, feature level, log position and
-//! history floor. The digest of a collection of items is the wrapping sum of their xxh3-128 hashes, so one
-//! item can be added or removed on its own. The digest detects divergence and corruption, but not tampering.
+//! oldest watchable revision. The digest of a collection of items is the wrapping sum of their xxh3-128
+//! hashes, so one item can be added or removed on its own. The digest detects divergence and corruption, but
+//! not tampering.
 
 use quorate_state::{DigestInput, History, Keyspace, Metadata, RowStorage, feature};
 
 use crate::state::State;
 
-/// The state without the log position and log time, which advance even when an entry changes nothing.
+/// The digest without the log position and log time, which advance even when an entry changes nothing.
 ///
 /// Feature levels above [`feature::WORK`] are ignored. Raising them changes no rows, and a newer build raises
 /// them as soon as it restores a backup, which must not change this digest.
@@ -22,7 +23,7 @@ pub(crate) fn content(state: &State) -> u128 {
     with_kv(input, state).digest()
 }
 
-/// The whole state.
+/// The digest of the whole state.
 pub(crate) fn state(state: &State) -> u128 {
     let input = with_rows(DigestInput::new(b's', 160), state.metadata())
         .number(u64::from(state.metadata().counters.feature_level))

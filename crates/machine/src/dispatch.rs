@@ -1,4 +1,4 @@
-//! Passes each command to the part of the state that executes it.
+//! Routes each command to the etcd store, the coordinator or the table of registered clients.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ mod tests {
     use crate::state::State;
 
     #[test]
-    fn the_level_only_rises() {
+    fn the_feature_level_only_rises() {
         let cases: &[(u32, u32, bool)] = &[
             (1, 1, true),
             (1, 2, true),

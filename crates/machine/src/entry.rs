@@ -1,4 +1,4 @@
-//! Encodes and decodes log entries. An entry that a newer release wrote is an [`ApplyError`], never a guess.
+//! Encodes and decodes log entries. An entry that this build does not understand is an [`ApplyError`].
 
 use bytes::Bytes;
 use quorate_format::{envelope, v1};
@@ -109,8 +109,8 @@ mod tests {
         let command = Command::from(AllocId { count: 7 });
         let entry = command.encode(1234, None);
         assert_eq!(Command::decode(&entry), Some((command, None)));
-        let later = Command::RaiseFeatureLevel { level: 99 }.encode(0, None);
-        for bytes in [&b""[..], &b"\x09"[..], &entry[..entry.len() - 1], &later[..]] {
+        let too_new = Command::RaiseFeatureLevel { level: 99 }.encode(0, None);
+        for bytes in [&b""[..], &b"\x09"[..], &entry[..entry.len() - 1], &too_new[..]] {
             assert_eq!(Command::decode(bytes), None, "{bytes:?}");
         }
     }
@@ -124,7 +124,7 @@ mod tests {
             }),
             ttl_ms: 1,
         };
-        let unknown_level = v1::CreateCollection {
+        let bad_create = v1::CreateCollection {
             schema: Some(v1::Schema::default()),
             ..v1::CreateCollection::default()
         };
@@ -149,7 +149,7 @@ mod tests {
                 "entry 3 has a value of WorkerKind that this build does not know; a newer release may have written it",
             ),
             (
-                sealed(|entry| entry.command = Some(StoredCommand::CreateCollection(unknown_level.clone()))),
+                sealed(|entry| entry.command = Some(StoredCommand::CreateCollection(bad_create.clone()))),
                 "entry 3 has a value of ConsistencyLevel that this build does not know; a newer release may have written it",
             ),
         ];

@@ -47,7 +47,7 @@ pub enum ApplyError {
 }
 
 /// Fails if an entry needs a level that this binary does not support. The replica must then stop, because it
-/// cannot reproduce the result of the others.
+/// cannot reproduce the result of the other replicas.
 pub(crate) fn check_known(index: Index, needs: u32, known: u32) -> Result<(), ApplyError> {
     if needs > known {
         return Err(ApplyError::FeatureLevel { index, needs, known });

@@ -1,4 +1,4 @@
-//! Test helpers: a machine that applies commands, and constructors for them.
+//! Test helpers: a state machine that applies commands, and constructors for collection commands.
 
 use quorate_coordinator::{CreateCollection, DataType, DropCollection, Field, Schema};
 use quorate_types::Index;

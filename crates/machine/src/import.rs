@@ -27,8 +27,9 @@ impl Image {
         image
     }
 
-    /// Adds `amount` to the revisions of the etcd keys and of the coordinator metadata, and compacts both
-    /// there. A watcher that resumes from an earlier revision then gets an error and reads the state again.
+    /// Adds `amount` to the revisions of the etcd keys and of the coordinator metadata, and compacts both at
+    /// their new revisions. A watcher that resumes from an earlier revision then gets an error and reads the
+    /// state again.
     ///
     /// Returns `None` if a revision would become too large.
     #[must_use]

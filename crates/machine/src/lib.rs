@@ -7,7 +7,7 @@
 //! leader proposes a command.
 //!
 //! The etcd store is in `quorate-kv`, and the coordinator's state in `quorate-coordinator`. Here:
-//! - `entry` decodes commands, and `dispatch` passes each to its part.
+//! - `entry` decodes commands, and `dispatch` routes each to the etcd store or the coordinator.
 //! - `clients` deduplicates writes by request id, and `outcome` encodes the results that it caches.
 //! - `image` serves reads, `digest` hashes the whole state, and `snapshot` writes and restores it.
 

@@ -51,7 +51,10 @@ pub struct DecodedEntry {
 }
 
 impl DecodedEntry {
-    /// Decodes the entry at `index`. Fails if the entry cannot be read, or comes from a later release.
+    /// Decodes the entry at `index`.
+    ///
+    /// # Errors
+    /// An [`ApplyError`] stops the replica: the entry cannot be read, or is too new.
     pub fn new(index: Index, entry: &[u8]) -> Result<Self, ApplyError> {
         let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
         Ok(Self { index, entry })
@@ -70,7 +73,7 @@ impl DecodedEntry {
 pub struct Restorer(Box<Records>);
 
 impl Restorer {
-    /// Takes the next record.
+    /// Adds the next snapshot record.
     pub fn push(&mut self, record: Bytes) -> Result<(), RestoreError<Infallible>> {
         self.0.push(record)
     }
@@ -92,8 +95,10 @@ impl Machine {
         Self { state }
     }
 
-    /// Applies the command of the committed entry at `index`. Fails if the entry is not the next one, cannot
-    /// be read, or comes from a later release.
+    /// Applies the command of the committed entry at `index`.
+    ///
+    /// # Errors
+    /// An [`ApplyError`] stops the replica: the entry is not the next one, cannot be read, or is too new.
     pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         self.apply_decoded(DecodedEntry::new(index, entry)?)
@@ -134,7 +139,7 @@ impl Machine {
         self.state.kv.free_compacted(changes_max)
     }
 
-    /// An image of the current state, for readers and watchers. O(1).
+    /// A read-only view of the current state, for readers and watchers. O(1).
     pub fn image(&self) -> Image {
         Image::new(self.state.clone())
     }
@@ -214,7 +219,7 @@ impl Machine {
 
 quorate_types::when_sabotage! {
     impl Machine {
-        /// Executes a command a second time.
+        /// Executes a command a second time. This is a deliberate bug, which the simulation must detect.
         pub fn apply_again(&mut self, entry: &[u8]) {
             if let Some(Ok(entry)) = self.state.position.map(|at| entry::decode(at, entry, FEATURE_LEVEL_MAX)) {
                 self.execute(&entry);
@@ -248,7 +253,7 @@ mod tests {
             (1, 1, 0)
         );
         assert_eq!(image.describe_database("").map(|database| database.id.0), Ok(1));
-        let first: Vec<_> = image.history(image.history_floor()).expect("kept").collect();
+        let first: Vec<_> = image.history(image.history_floor()).expect("history").collect();
         assert_eq!(first.len(), 1);
         assert!(image.audit().is_ok());
     }
@@ -337,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn images_may_be_read_by_any_thread() {
+    fn images_are_send_and_sync() {
         fn is_shared<T: Send + Sync + Clone + 'static>() {}
         is_shared::<Image>();
         is_shared::<ChangeSet>();

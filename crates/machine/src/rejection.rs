@@ -10,8 +10,8 @@ use quorate_state::InvalidParameter;
 use quorate_types::ClientId;
 use quorate_types::limits::{CLIENT_RESULTS_MAX, CLIENTS_MAX};
 
-/// Why a command was rejected. Convert the rejection of a part with `From`: both parts store
-/// [`Self::InvalidParameter`] alike, so a cached result decodes to that variant.
+/// Why a command was rejected. Convert etcd and coordinator rejections with `From`, which maps an invalid
+/// parameter to [`Self::InvalidParameter`], the variant that a cached result decodes to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum Rejection {
@@ -30,7 +30,7 @@ pub enum Rejection {
         "request {sequence} is below the floor {floor} that its client has acknowledged; its cached result \
          was discarded"
     )]
-    RequestBelowFloor { sequence: u64, floor: u64 },
+    RequestBelowFloor { sequence: u64, floor: u64 }, // The client has acknowledged all results below `floor`.
     #[error(
         "the client has {CLIENT_RESULTS_MAX} unacknowledged results, which is the limit; nothing was \
          executed: raise the floor and send the request again"
@@ -45,7 +45,7 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// The code that Milvus uses for this meaning; 0 when it has none.
+    /// The code that Milvus uses for this error; 0 if Milvus has no such code.
     pub fn milvus_code(&self) -> u32 {
         match self {
             Self::Coordinator(rejection) => rejection.milvus_code(),

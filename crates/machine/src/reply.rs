@@ -8,19 +8,19 @@ use crate::rejection::Rejection;
 /// The result of a command, which is the same at every replica.
 pub type Outcome = Result<Reply, Rejection>;
 
-/// The result of an accepted command. Convert the reply of a part with `From`: both parts store
-/// [`Self::LeasesExpired`] alike, so a cached result decodes to that variant.
+/// The result of an accepted command. Convert etcd and coordinator replies with `From`, which maps an expiry
+/// of leases to [`Self::LeasesExpired`], the variant that a cached result decodes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub enum Reply {
     Kv(KvReply),
     Coordinator(CoordinatorReply),
-    /// `count` is the number of the named leases that still existed.
+    /// `count` is the number of leases that the command ended.
     LeasesExpired {
         count: u64,
     },
     ClientRegistered,
-    /// `count` is the number of the named clients that were still idle.
+    /// `count` is the number of clients that the command evicted.
     ClientsEvicted {
         count: u64,
     },

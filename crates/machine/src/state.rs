@@ -12,7 +12,7 @@ use crate::clients::Clients;
 pub(crate) struct State {
     /// The coordinator's state. Its metadata also holds etcd's alarms and pending members.
     pub(crate) coordinator: CoordinatorState,
-    /// The etcd store, which is empty below its feature level.
+    /// The etcd store, which is empty until the cluster's feature level enables it.
     pub(crate) kv: KvStore,
 
     /// The registered clients and their cached results.

@@ -50,7 +50,7 @@ macro_rules! codes {
     };
 }
 
-/// Lets an enum of [`codes!`] be a part of a key, as one byte.
+/// Lets an enum of [`codes!`] be a component of a table key, encoded as one byte.
 #[macro_export]
 macro_rules! code_key {
     ($name:ident) => {

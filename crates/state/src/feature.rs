@@ -13,7 +13,7 @@
 //! - 5: assignments for workers (channels, segments, loading and indexes), and timestamps.
 //! - 6: the weight of a segment on a query node depends on its size.
 //! - 7: a snapshot stores each version of a repeatedly overwritten row once, not twice.
-//! - 8: the result of a transaction holds a bounded amount of rows.
+//! - 8: the size of an etcd transaction's cached result is limited.
 //! - 9: etcd's alarms, and members that are added before they start.
 //! - 10: role elections.
 
@@ -35,7 +35,7 @@ pub const WORK: u32 = 5;
 /// Makes the weight of a segment depend on its size.
 pub const SEGMENT_SIZES: u32 = 6;
 
-/// Lets a change in a snapshot refer to a row that the snapshot already contains.
+/// Stores each row version once in a snapshot: a change refers to its previous row instead of repeating it.
 pub const ROWS_ONCE: u32 = 7;
 
 /// Leaves large ranges and previous values out of the result of a transaction.

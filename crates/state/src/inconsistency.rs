@@ -1,4 +1,4 @@
-//! The error of an audit of the state.
+//! The error returned by the audit, which checks that the replicated state is internally consistent.
 
 /// An inconsistency that the audit found.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -1,8 +1,8 @@
 //! The primitives that Quorate's replicated state is built from, for both the etcd store and the coordinator.
 //!
 //! A [`Keyspace`] holds rows with their history and digest. A [`Table`] gives some of its rows a type, and a
-//! [`Txn`] buffers the writes of one command. The `stored_*` macros convert types to and from their stored
-//! form. The crate uses no clock, randomness, threads, files or network.
+//! [`Txn`] buffers the writes of one command. The `stored_*` macros convert types to and from protobuf. The
+//! crate uses no clock, randomness, threads, files or network.
 
 #[macro_use]
 mod coded_enum;

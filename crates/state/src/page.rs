@@ -2,7 +2,7 @@
 //!
 //! A page token holds only the key to resume after, so it works at any replica, whatever was created or
 //! dropped in between. Tokens are opaque to clients. A token that is corrupt or belongs to another listing is
-//! rejected. Tokens need no signature, because one can only point into the listing that it is used with.
+//! rejected. Tokens need no signature, because a token can only point into the listing that it is used with.
 
 use quorate_types::limits::{NAME_BYTES_MAX, PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX, PAGE_SCANNED_MAX};
 use xxhash_rust::xxh3::xxh3_64;
@@ -50,7 +50,7 @@ impl PageRequest {
         self.collect(found.map(|(key, value)| (key.to_vec(), convert(value))))
     }
 
-    /// The key to resume after.
+    /// Decodes the token to the key to resume after; `None` for the first page.
     pub fn after(&self, prefix: &[u8]) -> Result<Option<Vec<u8>>, InvalidParameter> {
         if self.token.is_empty() {
             return Ok(None);
@@ -60,7 +60,7 @@ impl PageRequest {
             .ok_or_else(|| InvalidParameter::shape("page.token", ShapeRule::Token))
     }
 
-    /// Builds a page from `found`, which starts after the key to resume after.
+    /// Builds a page from `found`, which must start after the key that [`Self::after`] returned.
     pub fn collect<T, E: From<InvalidParameter>>(
         &self,
         mut found: impl Iterator<Item = (Vec<u8>, T)>,

@@ -1,7 +1,7 @@
 //! Conversions between the state's types and their stored form, the messages of `quorate.format.v1`.
 //!
-//! The macros derive both directions from one table, so the two cannot disagree. A field or variant that a
-//! table leaves out, on either side, does not compile.
+//! The macros derive both directions from one mapping, so the two cannot disagree. A mapping that omits a
+//! field or variant, on either side, does not compile.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,12 @@ pub trait Stored<S>: Sized {
     /// Converts to the stored form.
     fn to_stored(&self) -> S;
 
-    /// The error names the part that this build does not know. A newer release may have written it.
+    /// Converts from the stored form. The error names the unknown value, which a newer release may have
+    /// written.
     fn from_stored(stored: S) -> Result<Self, &'static str>;
 }
 
-/// Types that are their own stored form.
+/// Implements [`Stored`] for types that are their own stored form.
 macro_rules! stored_as_is {
     ($($type:ty),+ $(,)?) => {$(
         impl $crate::stored::Stored<$type> for $type {
@@ -33,7 +34,7 @@ macro_rules! stored_as_is {
     )+};
 }
 
-/// Newtypes of `u64`.
+/// Implements [`Stored`] for newtypes of `u64`.
 #[macro_export]
 macro_rules! stored_as_u64 {
     ($($type:ident),+) => {$(
@@ -49,7 +50,7 @@ macro_rules! stored_as_u64 {
     )+};
 }
 
-/// Lets a type be stored in a message field or a `oneof`, which prost makes optional. It must be present.
+/// Lets a type be stored in a message field or a `oneof`, which prost makes optional. Decoding `None` fails.
 #[macro_export]
 macro_rules! stored_required {
     ($type:ident <=> $stored:ty) => {
@@ -244,8 +245,8 @@ impl<T: Stored<S>, S> Stored<Vec<S>> for Vec<T> {
     }
 }
 
-/// Converts with two functions, where no table fits: `Type => Stored, "what it is", to, from;`. `from`
-/// returns `None` for a value that it does not know.
+/// Converts with two functions, where no field mapping fits: `Type => Stored, "what it is", to, from;`.
+/// `from` returns `None` for a value that it does not know.
 #[macro_export]
 macro_rules! stored_with {
     ($($type:ty => $stored:ty, $what:expr, $to:expr, $from:expr;)+) => {$(

@@ -1,8 +1,8 @@
 //! Typed tables over the rows of a keyspace.
 //!
-//! A table's tag is the first byte of its keys, so a table sees only its own rows. Keys sort in the order of
-//! their parts, so a prefix is a range. Each table is a private constant of the file that uses it. Only the
-//! tags are listed here, so that no two tables share one.
+//! A table's tag is the first byte of its keys, so a table sees only its own rows. Keys sort by their
+//! components, so the keys with a common prefix are contiguous. Each table is a private constant of the file
+//! that uses it. Only the tags are listed here, so that no two tables share one.
 //!
 //! A stored row always decodes: rows are written here or checked by the audit when a snapshot is
 //! restored.
@@ -139,7 +139,7 @@ impl<K, V> Clone for Table<K, V> {
 
 impl<K, V> Copy for Table<K, V> {}
 
-/// The panic message for a row that the audit would have rejected.
+/// The `expect` message for decoding a stored row, which cannot fail.
 pub const DECODES: &str = "a stored row decodes";
 
 impl<K: Key, V: Value<K>> Table<K, V> {

@@ -48,7 +48,7 @@ pub struct Metadata {
     pub rows: Keyspace,
     /// The counters outside the rows.
     pub counters: Counters,
-    /// The highest proposer timestamp in the log so far.
+    /// The log time: the highest timestamp that a proposer has put in a log entry so far.
     pub log_time: LogTime,
 }
 
@@ -67,7 +67,7 @@ impl Default for Metadata {
 }
 
 impl Metadata {
-    /// Begins a transaction, which stages a copy of the caller's `counts` with its writes.
+    /// Begins a transaction, which works on a copy of `counts`, the caller's own tallies of objects.
     pub fn begin<C>(&self, counts: C) -> Txn<'_, C> {
         Txn {
             rows: &self.rows,
@@ -119,7 +119,7 @@ impl<C> Txn<'_, C> {
         self.counters.last_id
     }
 
-    /// Allocates an epoch, which is larger than all earlier ones.
+    /// Allocates an epoch, a fencing token that is larger than all earlier epochs.
     pub fn next_epoch(&mut self) -> Epoch {
         let next = Epoch(self.counters.last_epoch).next();
         self.counters.last_epoch = next.0;

@@ -26,7 +26,7 @@ pub struct StoreMetadata {
     pub identity: Option<Identity>,
     /// How many times the directory has been opened, including this time.
     pub boots: u64,
-    /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. The list is lost when the metadata is
+    /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. The list is lost when damaged metadata is
     /// rebuilt, so safety must not depend on it.
     pub memberships: Vec<MembershipRecord>,
 }
@@ -53,7 +53,8 @@ impl StoreMetadata {
         }
     }
 
-    /// Adds a membership. Removes those from a truncated tail, and the oldest ones beyond the limit.
+    /// Adds a membership. Removes memberships whose log entries were truncated, and the oldest beyond the
+    /// limit.
     pub(crate) fn add_membership(&mut self, position: Position, membership: Bytes) -> Result<(), StoreError> {
         let bytes = membership.len();
         if bytes > MEMBERSHIP_BYTES_MAX {

@@ -10,7 +10,7 @@ pub struct StoreStats {
     /// Flushes of the log since the store was opened.
     pub flushes: u64,
     /// The median duration of recent flushes, from the first byte written until the sync returned. Before the
-    /// first flush, that of a few probe writes on opening.
+    /// first flush, the median of a few probe writes made when the store was opened.
     pub flush_p50: Duration,
     /// 99th percentile of the same flushes.
     pub flush_p99: Duration,

@@ -142,8 +142,8 @@ pub trait Store: Send + Sync + 'static {
     /// [`StoreError::IdentityTaken`] when the directory already has a different identity.
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Adds a membership to the history. Durable when this returns. Memberships at later log positions, left
-    /// by a truncated tail, are removed. Fails with [`StoreError::MembershipTooLarge`] beyond
+    /// Adds a membership to the history. Durable when this returns. Memberships at this or a later index are
+    /// removed, because their entries were truncated. Fails with [`StoreError::MembershipTooLarge`] beyond
     /// [`crate::limits::MEMBERSHIP_BYTES_MAX`].
     fn save_membership(&self, position: Position, membership: Bytes)
     -> BoxFuture<'_, Result<(), StoreError>>;

@@ -20,7 +20,7 @@ use crate::rejection::{KvAuthRule, KvRejection};
 use crate::store::KvStore;
 
 pub(crate) fn change(store: &mut KvStore, change: &KvAuthChange) -> Result<KvReply, KvRejection> {
-    let writes = writes_of(store.auth(), change)?;
+    let writes = writes_for(store.auth(), change)?;
 
     if !writes.is_empty() {
         store.write_auth(writes);
@@ -31,7 +31,7 @@ pub(crate) fn change(store: &mut KvStore, change: &KvAuthChange) -> Result<KvRep
 }
 
 /// Returns the writes that a change needs, or none if it is already in effect.
-fn writes_of(auth: &KvAuth, change: &KvAuthChange) -> Result<Vec<AuthWrite>, KvAuthRule> {
+fn writes_for(auth: &KvAuth, change: &KvAuthChange) -> Result<Vec<AuthWrite>, KvAuthRule> {
     match change {
         KvAuthChange::Enable { secret } => enable(auth, secret),
         KvAuthChange::InitSecret { secret } => init_secret(auth, secret),
@@ -255,17 +255,17 @@ fn grant_permission(
     let mut permissions = role(auth, name)?.to_vec();
     let existing = permissions
         .iter_mut()
-        .find(|entry| entry.is_for_range(&granted.key, &granted.range_end));
+        .find(|item| item.is_for_range(&granted.key, &granted.range_end));
     match existing {
         Some(existing) => existing.access = granted.access,
         None => {
-            let bytes = |entry: &KvPermission| entry.key.len() + entry.range_end.len();
+            let bytes = |item: &KvPermission| item.key.len() + item.range_end.len();
             let total_bytes: usize = permissions.iter().map(bytes).sum();
             let is_too_large = total_bytes + bytes(granted) > KV_PERMISSION_BYTES_PER_ROLE_MAX;
             if permissions.len() >= KV_PERMISSIONS_PER_ROLE_MAX || is_too_large {
                 return Err(KvAuthRule::Limit);
             }
-            let index = permissions.partition_point(|entry| entry.key <= granted.key);
+            let index = permissions.partition_point(|item| item.key <= granted.key);
             permissions.insert(index, granted.clone());
         }
     }
@@ -290,7 +290,7 @@ fn revoke_permission(
 ) -> Result<Vec<AuthWrite>, KvAuthRule> {
     let existing = role(auth, name)?;
     let mut permissions = existing.to_vec();
-    permissions.retain(|entry| !entry.is_for_range(key, range_end));
+    permissions.retain(|item| !item.is_for_range(key, range_end));
     if permissions.len() == existing.len() {
         return Err(KvAuthRule::PermissionNotGranted);
     }

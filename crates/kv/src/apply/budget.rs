@@ -1,5 +1,5 @@
-//! Limits the rows in the result of a transaction, because every replica builds that result and caches it for
-//! retries.
+//! Limits the size of the key-value pairs (rows) in a transaction's result, because every replica builds that
+//! result and caches it for retries.
 //!
 //! The constants decide what is cached, so changing one needs a new feature level.
 
@@ -10,7 +10,7 @@ use quorate_state::{Row, feature};
 
 const RESULT_BYTES_MAX: usize = 64 * 1024;
 /// Added for each row, so that the number of rows that a replica scans is bounded too.
-const ROW_OVERSETTINGS_BYTES: usize = 64;
+const ROW_OVERHEAD_BYTES: usize = 64;
 
 pub(crate) enum Budget {
     Unlimited,
@@ -31,7 +31,7 @@ impl Budget {
     pub(crate) fn admits<'a>(&mut self, rows: impl IntoIterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> bool {
         if let Self::BytesLeft(left) = *self {
             let left = rows.into_iter().try_fold(left, |left, (key, row)| {
-                left.checked_sub(ROW_OVERSETTINGS_BYTES + key.len() + row.value.len())
+                left.checked_sub(ROW_OVERHEAD_BYTES + key.len() + row.value.len())
             });
             *self = left.map_or(Self::Exceeded, Self::BytesLeft);
         }

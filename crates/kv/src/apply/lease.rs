@@ -48,7 +48,7 @@ pub(crate) fn expire(store: &mut KvStore, grants: &[KvGrant]) -> Result<KvReply,
         let current = store.lease_table().get(expired.lease);
         if current.is_some_and(|lease| lease.grant == *expired) {
             store.end_lease(expired.lease);
-            store.close();
+            store.close(); // Commit, so that each lease's deletions get their own revision.
             count += 1;
         }
     }

@@ -21,8 +21,9 @@ use crate::rejection::KvRejection;
 use crate::store::KvStore;
 
 impl KvStore {
-    /// Applies a command whose feature level has been reached, on behalf of `caller`. Returns its reply and
-    /// its changes to `metadata`, which holds the alarms and pending members. A rejection changes nothing.
+    /// Applies a command on behalf of `caller`. The cluster must be at the command's feature level. Returns
+    /// its reply and its changes to `metadata`, which holds the alarms and pending members. A rejection
+    /// changes nothing.
     pub fn apply(
         &mut self,
         metadata: &mut Metadata,
@@ -35,7 +36,7 @@ impl KvStore {
             result.is_ok() || self.has_no_pending_changes(),
             "a command is rejected before its first change"
         );
-        self.close();
+        self.close(); // Commit the command's changes as one revision.
         result
     }
 }

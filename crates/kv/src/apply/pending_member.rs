@@ -1,4 +1,4 @@
-//! Adds, changes and removes pending members.
+//! Adds, changes and removes pending members: members that were added, but have not joined the cluster yet.
 
 use quorate_state::{Txn, check_count};
 use quorate_types::NodeId;

@@ -39,7 +39,8 @@ pub fn read_txn(store: &KvStore, command: &KvTxn) -> Result<KvTxnReply, KvReject
     })
 }
 
-/// The branches that a transaction takes. All compares are evaluated before the first write.
+/// The chosen branches of a transaction and its nested ones. All compares are evaluated before the first
+/// write.
 struct Path<'c> {
     succeeded: bool,
     steps: Vec<Step<'c>>,
@@ -191,7 +192,7 @@ mod tests {
 
     #[test]
     fn stored_key_does_not_retain_the_request_buffer() {
-        let message = bytes("key, value, and what a thousand others wrote");
+        let message = bytes("key, value, and the rest of a large network buffer");
         let put = KvPut {
             key: message.slice(..3),
             value: message.slice(5..10),

@@ -1,7 +1,7 @@
 //! etcd's users, roles and permissions.
 //!
 //! The rows are authoritative. A decoded view is updated with them, so that a permission check decodes
-//! nothing. `apply` decides which changes are allowed. The API layer authenticates users, and
+//! nothing. The `apply` module decides which changes are allowed. The API layer authenticates users, and
 //! passes in a name and the auth revision at which the user logged in.
 //!
 //! As in etcd, the auth revision counts changes to users and roles. Writing a key or enabling authentication
@@ -315,10 +315,9 @@ mod tests {
         let settings = AuthSettings {
             is_on: true,
             revision: 9,
-            secret: Some(KvSecret(Bytes::from_static(&[7; SECRET]))),
+            secret: Some(KvSecret(Bytes::from_static(&[7; SECRET_BYTES]))),
             enabled_at: 8,
         };
-        const SECRET: usize = SECRET_BYTES;
         let mut auth = KvAuth::new();
         let writes = [
             AuthWrite::Settings(settings.clone()),

@@ -9,15 +9,14 @@ use bytes::Bytes;
 enum End {
     /// The range ends before this key.
     Before(Bytes),
-    /// The range is unbounded.
-    Never,
+    Unbounded,
 }
 
 impl End {
-    fn of(key: &Bytes, range_end: &Bytes) -> Self {
+    fn new(key: &Bytes, range_end: &Bytes) -> Self {
         match &range_end[..] {
             [] => Self::Before(successor(key)),
-            [0] => Self::Never,
+            [0] => Self::Unbounded,
             _ => Self::Before(range_end.clone()),
         }
     }
@@ -25,7 +24,7 @@ impl End {
     fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < &end[..],
-            Self::Never => true,
+            Self::Unbounded => true,
         }
     }
 }
@@ -46,7 +45,7 @@ impl Ranges {
     /// Builds the set from pairs of `key` and `range_end`.
     pub(crate) fn new<'a>(ranges: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
         let mut all: Vec<_> = ranges
-            .map(|(key, range_end)| (key.clone(), End::of(key, range_end)))
+            .map(|(key, range_end)| (key.clone(), End::new(key, range_end)))
             .filter(|(key, end)| end.is_after(key))
             .collect();
         all.sort_unstable();
@@ -78,10 +77,11 @@ pub(crate) fn cover<'a>(
     key: &Bytes,
     range_end: &Bytes,
 ) -> bool {
-    let wanted = End::of(key, range_end);
+    let wanted = End::new(key, range_end);
     let mut at = key;
     loop {
-        // Advance to the furthest end of a range that contains `at`. Each step passes at least one range.
+        // Advance to the furthest end of a range that contains `at`. Each step skips a range, so the loop
+        // ends.
         let Some(reached) = sets
             .clone()
             .filter_map(|set| set.end_of_range_containing(at))
@@ -92,7 +92,7 @@ pub(crate) fn cover<'a>(
         match reached {
             reached if *reached >= wanted => return true,
             End::Before(end) => at = end,
-            End::Never => return true,
+            End::Unbounded => return true,
         }
     }
 }

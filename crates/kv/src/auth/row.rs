@@ -28,8 +28,8 @@ impl fmt::Debug for KvSecret {
 pub enum KvPasswordKind {
     /// PBKDF2 with HMAC-SHA-512.
     Pbkdf2HmacSha512 = 1,
-    /// bcrypt, from feature level 9. `rounds` is the cost, and `hash` the usual text, which includes the
-    /// salt.
+    /// bcrypt, from feature level 9. `rounds` is the cost, and `hash` is the whole `$2a$...` string, which
+    /// includes the salt.
     Bcrypt = 2,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Debug for KvPassword {
 }
 
 impl KvPassword {
-    /// Wraps a bcrypt hash such as `$2a$10$...`. `None` if the text is not one. The caller limits the cost.
+    /// Wraps a bcrypt hash such as `$2a$10$...`. `None` if it is malformed. The caller limits the cost.
     pub fn bcrypt(text: &[u8]) -> Option<Self> {
         let (b"$2a$" | b"$2b$" | b"$2x$" | b"$2y$", rest) = text.split_first_chunk::<4>()? else {
             return None;

@@ -21,7 +21,7 @@ fn state() -> KvStore {
         key: bytes(key),
         range_end: bytes(range_end),
     };
-    let with = |roles: &[&str], since| {
+    let user_with = |roles: &[&str], since| {
         let roles = roles.iter().map(|role| (*role).to_owned()).collect();
         Some(KvUser {
             roles,
@@ -43,12 +43,12 @@ fn state() -> KvStore {
     let named = |name: &str| name.to_owned();
     store.write_auth([
         AuthWrite::Settings(settings),
-        AuthWrite::User(named("root"), with(&["root"], 2)),
-        AuthWrite::User(named("writer"), with(&["writes"], 2)),
-        AuthWrite::User(named("reader"), with(&["gone", "reads"], 2)),
-        AuthWrite::User(named("both"), with(&["reads", "writes"], 2)),
-        AuthWrite::User(named("nobody"), with(&[], 2)),
-        AuthWrite::User(named("late"), with(&["root"], 8)),
+        AuthWrite::User(named("root"), user_with(&["root"], 2)),
+        AuthWrite::User(named("writer"), user_with(&["writes"], 2)),
+        AuthWrite::User(named("reader"), user_with(&["gone", "reads"], 2)),
+        AuthWrite::User(named("both"), user_with(&["reads", "writes"], 2)),
+        AuthWrite::User(named("nobody"), user_with(&[], 2)),
+        AuthWrite::User(named("late"), user_with(&["root"], 8)),
         AuthWrite::Role(named("writes"), Some(writes)),
         AuthWrite::Role(named("reads"), Some(reads)),
     ]);
@@ -112,36 +112,36 @@ fn transactions_need_permission_for_every_operation() {
         }],
         ..KvTxn::default()
     };
-    let fails = |op| KvTxn {
+    let on_failure = |op| KvTxn {
         failure: vec![op],
         ..KvTxn::default()
     };
     let nested = |txn| txn_of(vec![KvOp::Txn(txn_of(vec![KvOp::Txn(txn)]))]);
-    let one = |put| txn_of(vec![KvOp::Put(put)]);
-    let leased = |key, lease| one(KvPut { lease, ..put(key) });
-    let before = |key| {
-        one(KvPut {
+    let put_txn = |put| txn_of(vec![KvOp::Put(put)]);
+    let leased = |key, lease| put_txn(KvPut { lease, ..put(key) });
+    let put_prev_kv = |key| {
+        put_txn(KvPut {
             prev_kv: true,
             ..put(key)
         })
     };
     // Each case has a transaction, and whether the users `writer`, `reader`, `both` and `nobody` may run it.
     let cases = [
-        ("nothing", KvTxn::default(), [true, true, true, true]),
-        ("put", one(put("k")), [true, false, true, false]),
-        ("put beyond", one(put("m")), [false; 4]),
-        ("put with prev_kv", before("k"), [false, false, true, false]),
-        ("put with prev_kv, unreadable key", before("b"), [false; 4]),
-        ("put under a lease", leased("k", 1), [true, false, true, false]),
-        ("put under another's lease", leased("k", 2), [false; 4]),
-        ("put under no lease", leased("k", 3), [true, false, true, false]),
+        ("empty transaction", KvTxn::default(), [true, true, true, true]),
+        ("put", put_txn(put("k")), [true, false, true, false]),
+        ("put outside the writable range", put_txn(put("m")), [false; 4]),
+        ("put, prev_kv", put_prev_kv("k"), [false, false, true, false]),
+        ("put, prev_kv, unreadable key", put_prev_kv("b"), [false; 4]),
+        ("put, writable lease", leased("k", 1), [true, false, true, false]),
+        ("put, lease has an unwritable key", leased("k", 2), [false; 4]),
+        ("put, unknown lease", leased("k", 3), [true, false, true, false]),
         ("get", txn_of(vec![get("k", "")]), [false, true, true, false]),
         (
             "get an unbounded range",
             txn_of(vec![get("y", "\0")]),
             [false, true, true, false],
         ),
-        ("get more", txn_of(vec![get("k", "\0")]), [false; 4]),
+        ("get past the readable key", txn_of(vec![get("k", "\0")]), [false; 4]),
         (
             "delete",
             txn_of(vec![delete("a", "m", false)]),
@@ -157,22 +157,22 @@ fn transactions_need_permission_for_every_operation() {
             txn_of(vec![delete("j", "l", true)]),
             [false; 4],
         ),
-        ("delete all", txn_of(vec![delete("a", "\0", false)]), [false; 4]),
+        ("delete too wide", txn_of(vec![delete("a", "\0", false)]), [false; 4]),
         ("compare", compares("x", "y"), [false, true, true, false]),
-        ("compare more", compares("w", "y"), [false; 4]),
+        ("compare an unreadable range", compares("w", "y"), [false; 4]),
         (
-            "the branch that is not taken",
-            fails(KvOp::Put(put("k"))),
+            "a put in the failure branch",
+            on_failure(KvOp::Put(put("k"))),
             [true, false, true, false],
         ),
-        ("nested", nested(one(put("z"))), [false; 4]),
+        ("nested put of an unwritable key", nested(put_txn(put("z"))), [false; 4]),
         (
-            "nested and allowed",
-            nested(one(put("k"))),
+            "nested put of a writable key",
+            nested(put_txn(put("k"))),
             [true, false, true, false],
         ),
         (
-            "one of several",
+            "a put and a get need both permissions",
             txn_of(vec![KvOp::Put(put("k")), get("k", "")]),
             [false, false, true, false],
         ),
@@ -197,7 +197,7 @@ fn transactions_need_permission_for_every_operation() {
         assert_eq!(
             KvStore::default().permits(None, &need),
             Ok(()),
-            "{name}: it is off"
+            "{name}: authentication is disabled"
         );
     }
 }
@@ -207,15 +207,15 @@ fn other_requests_need_their_permissions() {
     let state = state();
     let (k, x, end) = (bytes("k"), bytes("x"), bytes("\0"));
     let (key, range_end) = (&k, &NO_END);
-    let one = KvRequirement::Read { key, range_end };
+    let read_k = KvRequirement::Read { key, range_end };
     let (key, range_end) = (&x, &end);
-    let all = KvRequirement::Read { key, range_end };
+    let read_from_x = KvRequirement::Read { key, range_end };
     // Whether the users `writer`, `reader`, `both` and `nobody` have the permission.
     let cases = [
         (KvRequirement::Authenticated, [true; 4]),
         (KvRequirement::Root, [false; 4]),
-        (one, [false, true, true, false]),
-        (all, [false, true, true, false]),
+        (read_k, [false, true, true, false]),
+        (read_from_x, [false, true, true, false]),
         (KvRequirement::WriteLease(1), [true, false, true, false]),
         (KvRequirement::WriteLease(2), [false; 4]),
         (KvRequirement::WriteLease(3), [true; 4]),

@@ -37,8 +37,8 @@ impl KvStore {
     pub fn visit_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
         let is_past = range.revision != 0 && range.revision < self.revision().0;
         if is_past && !range.range_end.is_empty() {
-            // A read at an old revision also visits keys that were deleted, or created later. The number of
-            // versions is an upper bound.
+            // A read at an old revision also visits keys that were deleted, or created later. So count
+            // versions, an upper bound.
             let covered = bounds(&range.key, &range.range_end).into_iter();
             let versions = covered.flat_map(|covered| self.versions.between(covered));
             return keys_left.checked_sub(versions.take(keys_left.saturating_add(1)).count());
@@ -70,7 +70,7 @@ impl KvStore {
         })
     }
 
-    /// The cost is zero if the revision cannot be read.
+    /// The cost of reading `range`. It is zero if the revision cannot be read.
     pub fn range_cost(&self, range: &KvRange) -> KvCost {
         let (mut cost, mut largest) = (KvCost::default(), 0);
         if range.count_only || self.check_revision(range.revision).is_err() {

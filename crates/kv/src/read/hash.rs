@@ -31,7 +31,7 @@ pub struct KvHash {
     compacted: Revision,
     /// The last version visited.
     after: Bound<Version>,
-    /// The row at `revision`, so far, of the key that was visited last.
+    /// The key that was visited last, with its newest row at or below `revision` seen so far.
     pending_row: Option<(Bytes, Arc<Row>)>,
     /// The sum of the row digests of all earlier keys.
     sum: u128,
@@ -115,7 +115,7 @@ impl KvHash {
     }
 }
 
-/// The etcd keys at a revision. `sum` is the wrapping sum of their row digests.
+/// The digest of all keys at a revision. `sum` is the wrapping sum of their row digests.
 fn keys_digest(revision: Revision, sum: u128) -> u128 {
     DigestInput::new(b'k', 24).number(revision.0).wide(sum).digest()
 }
@@ -166,7 +166,7 @@ mod tests {
     fn hash_of_a_revision_ignores_later_writes_and_compactions() {
         let first = sample_store();
         let hashes: Vec<u32> = (1..=7).map(|revision| hash_at(&first, revision)).collect();
-        assert_eq!(hash_at(&first, 0), hashes[6], "the present one");
+        assert_eq!(hash_at(&first, 0), hashes[6], "0 means the current revision");
         let mut different = hashes.clone();
         different.sort_unstable();
         different.dedup();
@@ -178,8 +178,8 @@ mod tests {
             delete(&mut store, "a");
             for revision in compacted..=7 {
                 let want = hashes[usize::try_from(revision).expect("small") - 1];
-                assert_eq!(hash_at(&store, revision), want, "{revision} after {compacted}");
-                let hash = store.hash(revision).expect("kept");
+                assert_eq!(hash_at(&store, revision), want, "{revision}, compacted {compacted}");
+                let hash = store.hash(revision).expect("a readable revision");
                 assert_eq!(
                     (hash.revision().0, hash.compacted().0),
                     (revision, compacted),
@@ -216,8 +216,8 @@ mod tests {
     #[test]
     fn compacted_and_future_revisions_cannot_be_hashed() {
         let mut store = sample_store();
-        store.compact(4).expect("kept");
-        let error_at = |revision| store.hash(revision).map(|_| ()).expect_err("not there");
+        store.compact(4).expect("a readable revision");
+        let error_at = |revision| store.hash(revision).map(|_| ()).expect_err("unreadable");
         assert_eq!(error_at(3), KvRejection::Compacted { floor: 4 });
         assert_eq!(error_at(8), KvRejection::FutureRevision { revision: 8 });
     }
@@ -234,7 +234,7 @@ mod tests {
             put(&mut large, &format!("k{number}"), &"v".repeat(STEP_BYTES / 2), 0);
         }
         for (case, store, least) in [("versions", many, 3), ("bytes", large, 4)] {
-            let mut hash = store.hash(0).expect("kept");
+            let mut hash = store.hash(0).expect("a readable revision");
             let steps = std::iter::from_fn(|| hash.step().is_none().then_some(())).count();
             assert!((least..least + 3).contains(&steps), "{case}: {steps}");
         }

@@ -1,4 +1,4 @@
-//! Reads of the store: ranges, their cost, hashes, and the rows of large transaction results.
+//! Reads of the store: ranges, their cost, hashes, and rebuilding results that were too large to cache.
 
 pub(crate) mod cost;
 pub(crate) mod hash;

@@ -1,4 +1,4 @@
-//! Builds the result of a range: filters, sorts and limits its rows.
+//! Builds the result of a range: filters, sorts and limits its rows (key-value pairs).
 //!
 //! As in etcd, the count covers all keys in the range, regardless of the limit and the revision filters. Rows
 //! are in key order unless the request sorts them, and the limit applies after sorting. Without a sort order
@@ -90,39 +90,39 @@ pub(crate) fn fetched_max(range: &KvRange) -> usize {
 }
 
 fn build_result<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> KvRangeResult {
-    let mut ranged = KvRangeResult::default();
+    let mut result = KvRangeResult::default();
     let (limit, fetched_max) = (limit(range), fetched_max(range));
     for (key, row) in rows {
-        ranged.count += 1;
-        if range.count_only || ranged.rows.len() == fetched_max || !matches_filters(range, row) {
+        result.count += 1;
+        if range.count_only || result.rows.len() == fetched_max || !matches_filters(range, row) {
             continue;
         }
-        ranged.rows.push(KeyRow {
+        result.rows.push(KeyRow {
             key: key.clone(),
             row: Arc::clone(row),
         });
     }
     if range.order == KvOrder::Descend || range.target != KvTarget::Key {
         let descending = range.order == KvOrder::Descend;
-        ranged.rows.sort_by(|left, right| {
+        result.rows.sort_by(|left, right| {
             let order = compare(range.target, left, right);
             if descending { order.reverse() } else { order }
         });
     }
-    ranged.more = ranged.rows.len() > limit;
-    if ranged.more {
-        ranged.rows.truncate(limit);
-        ranged.rows.shrink_to_fit();
+    result.more = result.rows.len() > limit;
+    if result.more {
+        result.rows.truncate(limit);
+        result.rows.shrink_to_fit();
     }
     if range.keys_only {
-        for row in &mut ranged.rows {
+        for row in &mut result.rows {
             row.row = Arc::new(Row {
                 value: Bytes::new(),
                 ..*row.row
             });
         }
     }
-    ranged
+    result
 }
 
 pub(crate) fn matches_filters(range: &KvRange, row: &Row) -> bool {
@@ -179,7 +179,7 @@ mod tests {
             ..all()
         };
         let cases: Vec<(&str, KvRange, &str)> = vec![
-            ("all", all(), "a b c of 3"),
+            ("all keys", all(), "a b c of 3"),
             ("a limit", KvRange { limit: 2, ..all() }, "a b of 3, more"),
             (
                 "a limit that is not reached",
@@ -187,7 +187,7 @@ mod tests {
                 "a b c of 3",
             ),
             (
-                "none but the count",
+                "count_only",
                 KvRange {
                     count_only: true,
                     limit: 1,
@@ -205,7 +205,7 @@ mod tests {
             ("by value", by(KvOrder::Ascend, KvTarget::Value), "a c b of 3"),
             ("by version", by(KvOrder::Ascend, KvTarget::Version), "c a b of 3"),
             (
-                "the newest",
+                "the most recently modified key",
                 KvRange {
                     limit: 1,
                     ..by(KvOrder::Descend, KvTarget::Mod)
@@ -213,7 +213,7 @@ mod tests {
                 "a of 3, more",
             ),
             (
-                "not older than",
+                "min_mod_revision",
                 KvRange {
                     min_mod_revision: 5,
                     ..all()
@@ -221,7 +221,7 @@ mod tests {
                 "a b of 3",
             ),
             (
-                "not newer than",
+                "max_mod_revision",
                 KvRange {
                     max_mod_revision: 5,
                     ..all()
@@ -229,7 +229,7 @@ mod tests {
                 "b c of 3",
             ),
             (
-                "created before",
+                "max_create_revision",
                 KvRange {
                     max_create_revision: 3,
                     ..all()
@@ -246,16 +246,16 @@ mod tests {
                 "b of 3, more",
             ),
             (
-                "by modification without a direction: of the first by key",
+                "a sort target without an order sorts only the first limit + 1 keys",
                 KvRange {
                     limit: 1,
                     ..by(KvOrder::None, KvTarget::Mod)
                 },
                 "b of 3, more",
             ),
-            ("in the past", KvRange { revision: 3, ..all() }, "a b of 2"),
+            ("an old revision", KvRange { revision: 3, ..all() }, "a b of 2"),
             (
-                "in the past, a limit",
+                "an old revision with a limit",
                 KvRange {
                     revision: 4,
                     limit: 1,
@@ -266,15 +266,15 @@ mod tests {
         ];
         let store = sample_store();
         for (case, range, want) in cases {
-            let ranged = store.range(&range).expect("a revision that is kept");
-            let keys: Vec<_> = ranged
+            let result = store.range(&range).expect("a revision that is kept");
+            let keys: Vec<_> = result
                 .rows
                 .iter()
                 .map(|row| String::from_utf8_lossy(&row.key).into_owned())
                 .collect();
-            let more = if ranged.more { ", more" } else { "" };
+            let more = if result.more { ", more" } else { "" };
             assert_eq!(
-                format!("{} of {}{more}", keys.join(" "), ranged.count),
+                format!("{} of {}{more}", keys.join(" "), result.count),
                 want,
                 "{case}"
             );
@@ -288,8 +288,8 @@ mod tests {
             keys_only: true,
             ..KvRange::default()
         };
-        let ranged = sample_store().range(&range).expect("kept");
-        let row = &ranged.rows[0].row;
+        let result = sample_store().range(&range).expect("readable");
+        let row = &result.rows[0].row;
         assert_eq!((row.value.len(), row.version, row.mod_revision.0), (0, 2, 5));
     }
 }

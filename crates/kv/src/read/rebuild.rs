@@ -1,4 +1,4 @@
-//! Rebuilds, from the history, the rows that were left out of a transaction's cached result.
+//! Rebuilds, from the history, the key-value pairs (rows) left out of a transaction's cached result.
 //!
 //! The transaction's change set lists its writes in operation order: one for each put, and one for each
 //! deleted key. A range saw the revision before the transaction, overlaid with the transaction's earlier

@@ -1,8 +1,9 @@
 //! Compacts the etcd store. A compaction takes effect at once, and its memory is freed later, in steps.
 //!
-//! Until then, the compacted change sets stay below the floor of the history, and their versions stay in the
-//! index, where newer versions hide them. Responses, snapshots, the digest and the quota do not depend on how
-//! much has been freed, because the counts that they use are differences of running totals.
+//! Until then, the compacted change sets stay in the history, below its floor (the oldest revision that it
+//! serves), and their versions stay in the version index, where newer versions hide them. Responses,
+//! snapshots, the digest and the quota do not depend on how much has been freed, because the counts that they
+//! use are differences of running totals.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use quorate_types::Revision;
 
 use super::versions::version_memory_bytes;
 
-/// The number of changes between two checkpoints of the totals. A compaction adds up fewer changes than this.
+/// The number of changes between two checkpoints of the totals. It bounds the changes that a compaction sums.
 const CHECKPOINT_CHANGES: usize = 1_024;
 
 /// Sums over all change sets up to some revision.
@@ -34,7 +35,7 @@ impl Totals {
             if let Some(before) = superseded(change, set.revision) {
                 self.obsolete_bytes += version_memory_bytes(change.key.len(), Some(before));
             }
-            // A deletion leaves a version, unless the transaction puts the key again.
+            // A deletion leaves a tombstone version, unless the transaction puts the key again.
             if change.after.is_none() && !created_later.contains(&change.key) {
                 self.obsolete_bytes += version_memory_bytes(change.key.len(), None);
             } else if has_deletions && change.before.is_none() {

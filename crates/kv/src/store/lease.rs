@@ -3,7 +3,7 @@
 //! A [`KvGrant`] distinguishes two grants of the same lease id, so that an expiry in flight for the old grant
 //! cannot end the new one. The leader tracks the remaining time in memory, as it does for the coordinator's
 //! sessions. These leases have their own table because clients choose their ids, while the state
-//! machine allocates those of sessions.
+//! machine allocates session ids.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ stored_struct! {
     KvGrant <=> v1::KvGrant { lease, granted }
 }
 
-/// The lease table. Cloning is O(1), and a clone keeps only leases in memory.
+/// The lease table. Cloning is O(1), and a clone does not keep the store's keys in memory.
 #[derive(Debug, Clone)]
 pub struct KvLeases {
     rows: Keyspace<SharedRows>,
@@ -222,7 +222,7 @@ mod tests {
         }
         let listed: Vec<_> = leases.table().iter().map(|lease| lease.grant.lease).collect();
         assert_eq!(listed, ids);
-        assert_eq!(id(&key(0)), None, "0 is no lease");
+        assert_eq!(id(&key(0)), None, "0 is not a valid lease id");
         assert_eq!(id(b"short"), None);
     }
 

@@ -5,7 +5,7 @@
 //! transaction that changes a key creates one revision. Every attached lease exists, and a lease's keys are
 //! deleted with it.
 //!
-//! `apply` validates and executes commands. The leader keeps the lease timers.
+//! The `apply` module validates and executes commands. The leader keeps the lease timers.
 //!
 //! Old versions are kept in a separate index and not in the rows, so that a write does not get slower when
 //! its key has a million versions.
@@ -44,7 +44,7 @@ pub struct KvStore {
     pub(crate) versions: Versions,
     /// The memory size of the current keys, not counting their versions.
     key_bytes: u64,
-    /// The changes of the open transaction.
+    /// The changes of the transaction in progress.
     changes: Vec<Change>,
     leases: Leases,
     /// Copied only when it changes, so that users and roles add no cost to writing a key.
@@ -110,7 +110,7 @@ impl KvStore {
         &self.rows
     }
 
-    /// The revision that the open transaction sees. After its first write, that is the next revision.
+    /// The revision that the current transaction sees. After its first write, that is the next revision.
     pub fn revision(&self) -> Revision {
         if self.changes.is_empty() {
             self.rows.revision()
@@ -135,7 +135,7 @@ impl KvStore {
         self.tail.first().map_or(floor, |first| first.min(floor))
     }
 
-    /// The changes from revision `from` on, including recently compacted ones that are still in the tail.
+    /// The changes from revision `from` on, including recently compacted changes that `tail` still has.
     pub fn history(
         &self,
         from: Revision,
@@ -161,7 +161,6 @@ impl KvStore {
         Ok(())
     }
 
-    /// The current row of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
         self.rows.get(key)
     }
@@ -195,7 +194,6 @@ impl KvStore {
         self.write(key, Some(written))
     }
 
-    /// Deletes a row, and returns it.
     pub(crate) fn delete(&mut self, key: Bytes) -> Option<Arc<Row>> {
         self.write(key, None)
     }
@@ -225,7 +223,7 @@ impl KvStore {
         self.changes.is_empty()
     }
 
-    /// Commits the open transaction. Returns `None` if it changed nothing.
+    /// Commits the transaction in progress. Returns `None` if it changed nothing.
     pub(crate) fn close(&mut self) -> Option<Arc<ChangeSet>> {
         let changes = std::mem::take(&mut self.changes);
         let set = self.rows.close(changes)?;
@@ -262,7 +260,6 @@ impl KvStore {
         self.leases.end(lease);
     }
 
-    /// All keys that have a lease.
     pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &Bytes> + use<'_> {
         self.leases.leased_keys()
     }
@@ -292,7 +289,6 @@ impl KvStore {
         self.leases.is_consistent(self.rows.rows())
     }
 
-    /// The number of versions in memory.
     #[cfg(test)]
     fn versions(&self) -> usize {
         self.versions.by_key().len()
@@ -348,8 +344,8 @@ impl KvStore {
     }
 
     /// Removes the versions of up to `changes_max` compacted changes, and returns the change sets that are
-    /// completely freed. The oldest go first, because removing a deletion would otherwise uncover an older
-    /// version.
+    /// completely freed. The oldest changes go first, because removing a tombstone would otherwise uncover an
+    /// older version.
     pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
         let (mut left, mut finished) = (changes_max, Vec::new());
         while left > 0

@@ -1,4 +1,4 @@
-//! The most recently compacted change sets, for watchers that were about to read them.
+//! The tail: the most recently compacted change sets, kept for watchers that had not read them yet.
 //!
 //! The tail has no gaps from its first revision up to the compacted one, and is bounded in sets and bytes. It
 //! is not part of the digest, and no command sees it. A snapshot keeps only its last set, because a watch may
@@ -10,12 +10,11 @@ use imbl::OrdMap;
 use quorate_state::{ChangeSet, HistoryIter};
 use quorate_types::Revision;
 
-/// The maximum number of change sets: enough for a few batches of entries.
+/// The maximum number of change sets: enough for a few batches of log entries.
 const SETS_MAX: usize = 4_096;
 /// The maximum size of the keys and values. A single set that is larger is not kept.
 const BYTES_MAX: usize = 8 << 20;
 
-/// The most recently compacted change sets, by revision.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tail {
     sets: OrdMap<u64, Arc<ChangeSet>>,
@@ -25,8 +24,8 @@ pub(crate) struct Tail {
 impl Tail {
     /// Adds the sets that a compaction dropped, which must be in revision order.
     pub(crate) fn extend<'a>(&mut self, dropped: impl DoubleEndedIterator<Item = &'a Arc<ChangeSet>>) {
-        // There may be millions, and only the newest can stay. If one exceeds a limit, the loop below evicts
-        // it and all older sets.
+        // A compaction may drop millions of sets, so add only the newest. If a set exceeds a limit, the
+        // `while` loop evicts that set and all older sets.
         let mut added_bytes = 0;
         for set in dropped.rev().take(SETS_MAX) {
             added_bytes += set.bytes();

@@ -1,4 +1,4 @@
-//! Tests of reads at old revisions, compaction and restoring.
+//! Tests of reads at old revisions, compaction and restoring. `KvStore::close` commits a revision.
 
 use super::*;
 use crate::read::cost::KvCost;
@@ -189,7 +189,7 @@ fn a_restored_keyspace_reads_the_same() {
 fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
     let mut store = KvStore::default();
     for revision in 2..600_u64 {
-        // Some sets span checkpoints and freeing steps, and delete a key and put it again.
+        // Large revisions need several calls of `free_compacted`, and delete and recreate some keys.
         for number in 0..if revision % 97 == 0 { 1_500 } else { 7 } {
             let key = Bytes::from(format!("{}", (revision * 31 + number * number) % 400));
             let value = Bytes::from(vec![b'v'; (number % 5) as usize]);
@@ -284,7 +284,7 @@ fn recently_compacted_changes_can_still_be_watched() {
         let sets = store.history(Revision(from))?;
         Ok(sets.map(|set| set.revision.0).collect::<Vec<_>>())
     };
-    let below = |floor| {
+    let compacted_below = |floor| {
         Err(Compacted {
             floor: Revision(floor),
         })
@@ -295,7 +295,7 @@ fn recently_compacted_changes_can_still_be_watched() {
     assert_eq!(revisions(&store, 2), Ok(vec![2, 3, 4, 5, 6, 7]));
     assert_eq!(revisions(&store, 4), Ok(vec![4, 5, 6, 7]));
     assert_eq!(revisions(&store, 6), Ok(vec![6, 7]));
-    assert_eq!(revisions(&store, 1), below(2));
+    assert_eq!(revisions(&store, 1), compacted_below(2));
     assert!(store.compact(7).is_ok());
     assert_eq!(revisions(&store, 3), Ok(vec![3, 4, 5, 6, 7]));
     assert_eq!(revisions(&store, 8), Ok(vec![]));
@@ -303,9 +303,9 @@ fn recently_compacted_changes_can_still_be_watched() {
         (store.history_floor(), store.compacted()),
         (Revision(2), Revision(7))
     );
-    // The tail is not replicated state, so a restored store lacks it.
+    // Recently compacted changes are not replicated state, so a restored store lacks them.
     let restored = restored(&store);
-    assert_eq!(revisions(&restored, 7), below(8));
+    assert_eq!(revisions(&restored, 7), compacted_below(8));
     assert_eq!(revisions(&restored, 8), Ok(vec![]));
 }
 
@@ -340,6 +340,6 @@ fn range_bounds_are_as_in_etcd() {
             .rows_at(key, end, Revision(5))
             .map(|(key, _)| &key[..])
             .collect();
-        assert_eq!(past, *want, "{key:?} to {end:?}, in the past");
+        assert_eq!(past, *want, "{key:?} to {end:?}, at revision 5");
     }
 }

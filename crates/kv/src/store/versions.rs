@@ -14,10 +14,10 @@ use quorate_types::Revision;
 
 /// The memory of a version, not counting its value: its entries in the rows, the index and the history, and
 /// their allocations. Measured with mimalloc and a million versions of a thousand keys.
-const OVERSETTINGS_BYTES: u64 = 394;
+const OVERHEAD_BYTES: u64 = 394;
 /// The memory of a key, not counting its bytes or its versions. Measured with a million keys of one version
 /// each.
-const KEY_OVERSETTINGS_BYTES: u64 = 130;
+const KEY_OVERHEAD_BYTES: u64 = 130;
 
 /// Identifies a version by its key and the revision that wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,6 @@ impl PartialOrd for Version {
 /// Versions in order of key and revision. `None` marks a deletion.
 pub(crate) type ByKey = OrdMap<Version, Option<Arc<Row>>>;
 
-/// The version index and its memory size.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Versions {
     by_key: ByKey,
@@ -161,10 +160,10 @@ fn is_before(key: &[u8], end: Bound<&[u8]>) -> bool {
 /// its key.
 pub(crate) fn version_memory_bytes(key_bytes: usize, row: Option<&Row>) -> u64 {
     let rest = row.map_or_else(|| key_memory_bytes(key_bytes), |row| row.value.len() as u64);
-    OVERSETTINGS_BYTES + rest
+    OVERHEAD_BYTES + rest
 }
 
 /// The memory size of a key, which is counted once for all its versions.
 pub(crate) fn key_memory_bytes(key_bytes: usize) -> u64 {
-    KEY_OVERSETTINGS_BYTES + key_bytes as u64
+    KEY_OVERHEAD_BYTES + key_bytes as u64
 }

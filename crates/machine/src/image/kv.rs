@@ -1,4 +1,4 @@
-//! Reads of the etcd store.
+//! Reads of the etcd store from an [`Image`], a read-only view of the state. A row is a key-value pair.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl Image {
         at(revision.0.saturating_sub(1)).max(at(revision.0))
     }
 
-    /// Fills in the rows that were [too large to cache](KvReply::rows_omitted) in the outcome of `command`.
+    /// Fills in rows that were [too large to cache](KvTxnReply::rows_omitted) in the outcome of `command`.
     /// Returns `None` if this state has not applied the command, or has compacted its revision.
     pub fn complete(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
         match (command, outcome) {
@@ -140,7 +140,10 @@ impl Image {
     }
 
     /// All changes from revision `from` on, in order; none if `from` is in the future. The iterator does not
-    /// borrow the image. Fails if `from` is below [`Self::kv_history_floor`].
+    /// borrow the image.
+    ///
+    /// # Errors
+    /// [`Compacted`] if `from` is below [`Self::kv_history_floor`].
     pub fn kv_history(
         &self,
         from: Revision,

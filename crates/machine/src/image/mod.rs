@@ -1,8 +1,8 @@
 //! Images: immutable copies of the state for readers.
 //!
-//! Any number of threads can read an image without locks. A lookup costs O(log n), and a page costs in
-//! proportion to its rows. The code that hands out an image must ensure that it is recent enough for the
-//! read.
+//! Any number of threads can read an image without locks. A lookup costs O(log n), and a page of a listing
+//! costs in proportion to its rows. The code that hands out an image must ensure that it is recent enough for
+//! the read.
 
 mod kv;
 
@@ -26,8 +26,8 @@ use crate::{audit, digest};
 /// An immutable copy of the state, which dereferences to the coordinator's part. Cloning is O(1).
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// Behind a pointer, because every read clones an image, and a large one would enlarge every future that
-    /// holds it.
+    /// The state is behind a pointer, because every read clones an image, and an inline state would enlarge
+    /// every future that holds an image.
     pub(crate) state: Arc<State>,
 }
 
@@ -152,8 +152,8 @@ impl Image {
         }
     }
 
-    /// Drops the metadata history, to save memory in an image that is held for a long time. The digest of the
-    /// result matches no replica's.
+    /// Drops the metadata history, to save memory in an image that is held for a long time. The returned
+    /// image's digest no longer matches the digest of any replica.
     #[must_use]
     pub fn without_history(mut self) -> Self {
         Arc::make_mut(&mut self.state)
@@ -169,6 +169,7 @@ impl Image {
     /// the records to store or send them. The iterator does not borrow the image.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         quorate_types::sabotage!(SnapshotForgets => {
+            // A deliberate bug, which the simulation must detect: the snapshot omits the clients.
             let clients = Default::default();
             return write(&State { clients, ..State::clone(&self.state) });
         });

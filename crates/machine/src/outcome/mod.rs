@@ -1,6 +1,7 @@
 //! Encodes the outcome of a command, for the result cache and for forwarding between replicas.
 //!
-//! The bytes are replicated state, so they hold codes and names, never messages.
+//! The bytes are replicated state, so they hold codes and names, never error texts. In the stored format, an
+//! outcome is called `Answer`, and a rejection `Refusal`.
 
 pub(crate) mod rejection;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The stored form of rejections: a code, and a few names and numbers.
+//! The stored form of rejections, the message `Refusal`: a code, and a few generic fields for the details.
 
 use quorate_coordinator::{CoordinatorRejection, NameKind, NameRule};
 use quorate_format::v1::{self, RefusalCode as Code};
@@ -16,8 +16,9 @@ const TOO_LONG: u32 = 2;
 const TOO_MANY: u32 = 3;
 const SHAPES: u32 = 100;
 
-/// One line for each rejection, `Variant { field: stored_field }`, and `= Code` if its code has another name.
-/// Each block names an enum, after the variant of [`Rejection`] that holds it.
+/// Generates both conversions from lines of `Variant { field: stored_field }`, followed by `= Code` if the
+/// stored code has another name. Each block starts with `[Variant] Enum`: the variant of [`Rejection`] that
+/// wraps the enum, and the enum.
 macro_rules! rejections {
     ($($outer:tt $enum:ident { $($variant:ident { $($field:ident: $stored:ident),* } $(= $code:ident)?)+ })+) => {
         pub(super) fn to_stored(rejection: &Rejection) -> v1::Refusal {

@@ -1,4 +1,4 @@
-//! Every outcome survives encoding and decoding, and invalid bytes do not decode.
+//! Tests that every outcome round-trips through its stored form (`Answer`, or `Refusal` for a rejection).
 
 use std::sync::Arc;
 

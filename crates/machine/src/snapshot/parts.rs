@@ -1,4 +1,4 @@
-//! Splits records that are too large for a snapshot file into parts, so that any state can be written.
+//! Splits records that exceed the snapshot file's record limit into parts, so that any state can be written.
 
 use bytes::Bytes;
 use quorate_format::v1::snapshot_record::Record;

@@ -101,7 +101,7 @@ pub(crate) fn read<E>(
     read.finish(trust)
 }
 
-/// Takes the records of a snapshot one at a time.
+/// Consumes the records of a snapshot one at a time, and joins split records.
 #[derive(Default)]
 pub(crate) struct Records {
     reader: Reader,
@@ -114,7 +114,7 @@ impl Records {
         let index = reader.sum.records;
         let malformed = |what| RestoreError::Malformed { record: index, what };
         if reader.trailer.is_some() {
-            return Err(malformed("come after the trailer"));
+            return Err(malformed("data after the trailer"));
         }
         let open = |bytes: &Bytes| {
             let unreadable = |source| RestoreError::Unreadable {
@@ -134,10 +134,10 @@ impl Records {
             bytes = whole;
             record = open(&bytes)?;
         } else if parts.is_incomplete() {
-            return Err(malformed("parts without a last one"));
+            return Err(malformed("a split record that lacks its last part"));
         }
         let is_trailer = matches!(record, Record::Trailer(_));
-        reader.take(record).map_err(malformed)?;
+        reader.add(record).map_err(malformed)?;
         if !is_trailer {
             reader.sum.add(&bytes);
         }
@@ -156,10 +156,10 @@ struct Reader {
     header: Option<v1::SnapshotHeader>,
     /// The rank of the last record's kind, which must not decrease.
     kind: u8,
-    meta: KeyspaceParts<Packed>,
-    kv: KeyspaceParts<SharedRows>,
-    leases: KeyspaceParts<SharedRows>,
-    auth: KeyspaceParts<SharedRows>,
+    meta: PartialKeyspace<Packed>,
+    kv: PartialKeyspace<SharedRows>,
+    leases: PartialKeyspace<SharedRows>,
+    auth: PartialKeyspace<SharedRows>,
     /// The keyspace of the last rows or changes, which must not decrease within one kind of record.
     keyspace: u32,
     clients: Clients,
@@ -168,9 +168,8 @@ struct Reader {
     trailer: Option<v1::SnapshotTrailer>,
 }
 
-/// The part of a keyspace that has been read so far.
 #[derive(Default)]
-struct KeyspaceParts<S> {
+struct PartialKeyspace<S> {
     rows: S,
     sets: Vec<ChangeSet>,
     /// For each key, the row after its last change.
@@ -179,14 +178,14 @@ struct KeyspaceParts<S> {
 
 impl Reader {
     /// Adds a record, or returns what is wrong with it.
-    fn take(&mut self, record: Record) -> Result<(), &'static str> {
+    fn add(&mut self, record: Record) -> Result<(), &'static str> {
         let kind = match &record {
             Record::Header(_) => 1,
             Record::Rows(_) => 2,
             Record::Changes(_) => 3,
             Record::Clients(_) => 4,
-            Record::Answers(_) => 5,
-            Record::Retired(_) => 6,
+            Record::Answers(_) => 5, // Cached results.
+            Record::Retired(_) => 6, // Evicted clients.
             Record::Trailer(_) => 7,
             // The callers remove a backup's header and join parts.
             Record::Backup(_) | Record::Part(_) => 0,
@@ -199,17 +198,17 @@ impl Reader {
         }
         self.kind = kind;
         match record {
-            Record::Header(header) => self.take_header(header),
-            Record::Rows(rows) => self.take_rows(rows),
-            Record::Changes(changes) => self.take_changes(changes),
+            Record::Header(header) => self.add_header(header),
+            Record::Rows(rows) => self.add_rows(rows),
+            Record::Changes(changes) => self.add_changes(changes),
             Record::Clients(clients) => clients
                 .clients
                 .into_iter()
-                .try_for_each(|client| self.take_client(&client)),
+                .try_for_each(|client| self.add_client(&client)),
             Record::Answers(results) => results
                 .answers
                 .into_iter()
-                .try_for_each(|result| self.take_result(result)),
+                .try_for_each(|result| self.add_result(result)),
             Record::Retired(retired) => {
                 for id in retired.clients {
                     self.clients.retire(client_id(&id)?);
@@ -224,7 +223,7 @@ impl Reader {
         }
     }
 
-    fn take_header(&mut self, header: v1::SnapshotHeader) -> Result<(), &'static str> {
+    fn add_header(&mut self, header: v1::SnapshotHeader) -> Result<(), &'static str> {
         let wanted = [
             (FEATURE_LEVEL_FIRST, KeyspaceTag::Meta),
             (feature::KV, KeyspaceTag::Kv),
@@ -234,8 +233,8 @@ impl Reader {
         let wanted = wanted.iter().filter(|(level, _)| header.feature_level >= *level);
         let wanted = wanted.map(|(_, tag)| tag.number());
         // `finish` reports an unsupported feature level, with its number.
-        let is_later = header.feature_level > FEATURE_LEVEL_MAX;
-        if !is_later && !wanted.eq(header.keyspaces.iter().map(|space| space.keyspace)) {
+        let is_newer = header.feature_level > FEATURE_LEVEL_MAX;
+        if !is_newer && !wanted.eq(header.keyspaces.iter().map(|space| space.keyspace)) {
             return Err(UNKNOWN_KEYSPACE);
         }
         self.header = Some(header);
@@ -243,7 +242,7 @@ impl Reader {
     }
 
     /// Checks that rows or changes of this keyspace may come next.
-    fn enter(&mut self, number: u32) -> Result<(), &'static str> {
+    fn enter_keyspace(&mut self, number: u32) -> Result<(), &'static str> {
         let is_declared = self
             .header
             .iter()
@@ -255,31 +254,31 @@ impl Reader {
         Ok(())
     }
 
-    fn take_rows(&mut self, rows: v1::SnapshotRows) -> Result<(), &'static str> {
-        self.enter(rows.keyspace)?;
+    fn add_rows(&mut self, rows: v1::SnapshotRows) -> Result<(), &'static str> {
+        self.enter_keyspace(rows.keyspace)?;
         self.sum.rows += rows.rows.len() as u64;
         match rows.keyspace {
-            1 => self.meta.take_rows(rows.rows),
-            2 => self.kv.take_rows(rows.rows),
-            3 => self.leases.take_rows(rows.rows),
-            4 => self.auth.take_rows(rows.rows),
+            1 => self.meta.add_rows(rows.rows),
+            2 => self.kv.add_rows(rows.rows),
+            3 => self.leases.add_rows(rows.rows),
+            4 => self.auth.add_rows(rows.rows),
             _ => Err(UNKNOWN_KEYSPACE),
         }
     }
 
-    fn take_changes(&mut self, changes: v1::SnapshotChanges) -> Result<(), &'static str> {
-        self.enter(changes.keyspace)?;
+    fn add_changes(&mut self, changes: v1::SnapshotChanges) -> Result<(), &'static str> {
+        self.enter_keyspace(changes.keyspace)?;
         self.sum.changes += changes.changes.len() as u64;
         match changes.keyspace {
-            1 => self.meta.take_changes(changes.changes),
-            2 => self.kv.take_changes(changes.changes),
-            3 => self.leases.take_changes(changes.changes),
-            4 => self.auth.take_changes(changes.changes),
+            1 => self.meta.add_changes(changes.changes),
+            2 => self.kv.add_changes(changes.changes),
+            3 => self.leases.add_changes(changes.changes),
+            4 => self.auth.add_changes(changes.changes),
             _ => Err(UNKNOWN_KEYSPACE),
         }
     }
 
-    fn take_client(&mut self, stored: &v1::StoredClient) -> Result<(), &'static str> {
+    fn add_client(&mut self, stored: &v1::StoredClient) -> Result<(), &'static str> {
         let id = client_id(&stored.client)?;
         if self.last_client.is_some_and(|last| last >= id) {
             return Err("a client that is out of order");
@@ -291,7 +290,7 @@ impl Reader {
         Ok(())
     }
 
-    fn take_result(&mut self, stored: v1::StoredAnswer) -> Result<(), &'static str> {
+    fn add_result(&mut self, stored: v1::StoredAnswer) -> Result<(), &'static str> {
         let key = (client_id(&stored.client)?, stored.sequence);
         if self.last_result.is_some_and(|last| last >= key) {
             return Err("a cached result that is out of order");
@@ -333,15 +332,15 @@ impl Reader {
             [meta] => (meta, Some(KvStore::default())),
             [meta, kv, others @ ..] => {
                 let history = history(kv, self.kv.sets);
-                let part = |header_space: Option<&v1::SnapshotKeyspace>,
+                let load = |header_space: Option<&v1::SnapshotKeyspace>,
                             empty: &Keyspace<SharedRows>,
                             rows| match header_space {
                     None => (empty.revision(), SharedRows::new()),
                     Some(space) => (Revision(space.revision), rows),
                 };
                 let empty = KvStore::default();
-                let leases = part(others.first(), empty.leases(), self.leases.rows);
-                let auth = part(others.get(1), empty.auth_rows(), self.auth.rows);
+                let leases = load(others.first(), empty.leases(), self.leases.rows);
+                let auth = load(others.get(1), empty.auth_rows(), self.auth.rows);
                 let kv = KvStore::from_parts(Revision(kv.revision), self.kv.rows, history, leases, auth);
                 (meta, kv)
             }
@@ -395,8 +394,8 @@ impl Reader {
     }
 }
 
-impl<S: RowStorage> KeyspaceParts<S> {
-    fn take_rows(&mut self, rows: Vec<v1::StoredRow>) -> Result<(), &'static str> {
+impl<S: RowStorage> PartialKeyspace<S> {
+    fn add_rows(&mut self, rows: Vec<v1::StoredRow>) -> Result<(), &'static str> {
         for stored in rows {
             let row = stored.row.ok_or("a key without a row")?;
             let ascends = self.rows.ends_before(&stored.key);
@@ -409,12 +408,12 @@ impl<S: RowStorage> KeyspaceParts<S> {
         Ok(())
     }
 
-    fn take_changes(&mut self, changes: Vec<v1::StoredChange>) -> Result<(), &'static str> {
+    fn add_changes(&mut self, changes: Vec<v1::StoredChange>) -> Result<(), &'static str> {
         for stored in changes {
             let revision = Revision(stored.revision);
-            let follows = stored.follows;
+            let before_is_omitted = stored.follows; // The previous row is in the key's preceding change.
             let mut change = change_from_stored(stored);
-            if follows {
+            if before_is_omitted {
                 let latest = self.latest.get(&change.key);
                 change.before = Some(Arc::clone(
                     latest.ok_or("a change to a row whose previous version is missing")?,

@@ -8,14 +8,14 @@ use quorate_state::{Change, Row};
 use quorate_types::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The counts and the checksum of a stream. The trailer holds the writer's values, and the reader's must
-/// match.
+/// The counts and the checksum of a stream. The reader's values must match those in the trailer.
 #[derive(Default)]
 pub(crate) struct StreamChecksum {
     pub(crate) records: u64,
     pub(crate) rows: u64,
     pub(crate) changes: u64,
     pub(crate) clients: u64,
+    /// The number of cached results.
     pub(crate) results: u64,
     hash: Xxh3,
 }
@@ -42,7 +42,7 @@ impl StreamChecksum {
 }
 
 /// Encodes a change. If the stream holds all changes since `history_start`, a previous row that was written
-/// since then is stored as a reference to the earlier change.
+/// since then is omitted, and `follows` tells the reader to copy it from the key's preceding change.
 pub(crate) fn change_to_stored(
     revision: Revision,
     change: &Change,

@@ -1,4 +1,4 @@
-//! Tests of alarms.
+//! Tests of etcd's NOSPACE and CORRUPT alarms, and of the commands that they block.
 
 use quorate_kv::KvAlarmKind::{self, Corrupt, NoSpace};
 use quorate_kv::{KvAlarm, KvCommand, KvDelete, KvOp, KvPut, KvRejection, KvReply, KvTxn};

@@ -101,7 +101,7 @@ fn put(key: &'static str) -> Command {
     })
 }
 
-fn by(user: &str, revision: u64, command: Command) -> Command {
+fn as_user(user: &str, revision: u64, command: Command) -> Command {
     let user = named(user);
     Command::AsUser(KvCaller { user, revision }, Box::new(command))
 }
@@ -131,32 +131,32 @@ fn changes_are_validated_and_increment_the_auth_revision() {
         (new_user("root"), Ok(2)),
         (new_user("root"), Err(KvAuthRule::UserExists)),
         (enable_auth(1), Err(KvAuthRule::RootRoleNotGranted)),
-        (add_to_role("root", "none"), Err(KvAuthRule::RoleNotFound)),
-        (add_to_role("none", "root"), Err(KvAuthRule::UserNotFound)),
+        (add_to_role("root", "unknown"), Err(KvAuthRule::RoleNotFound)),
+        (add_to_role("unknown", "root"), Err(KvAuthRule::UserNotFound)),
         (add_to_role("root", "root"), Ok(3)),
         (add_to_role("root", "root"), Ok(3)),
         (new_role(""), Err(KvAuthRule::RoleEmpty)),
         (new_role("r"), Ok(4)),
         (new_role("r"), Err(KvAuthRule::RoleExists)),
-        (remove_role("none"), Err(KvAuthRule::RoleNotFound)),
+        (remove_role("unknown"), Err(KvAuthRule::RoleNotFound)),
         (allow("r", Read, "b", "d"), Ok(5)),
         (allow("r", Read, "b", "c"), Ok(6)),
         (allow("r", Read, "a", ""), Ok(7)),
         (allow("r", ReadWrite, "b", "c"), Ok(8)),
-        (allow("none", Read, "a", ""), Err(KvAuthRule::RoleNotFound)),
+        (allow("unknown", Read, "a", ""), Err(KvAuthRule::RoleNotFound)),
         (allow("r", Read, "", ""), Err(KvAuthRule::InvalidManagement)),
         (allow("r", Read, "b", "a"), Err(KvAuthRule::InvalidManagement)),
         (allow("r", Read, "b", "\0"), Ok(9)),
         (disallow("r", "b", "\0"), Ok(10)),
         (disallow("r", "b", "\0"), Err(KvAuthRule::PermissionNotGranted)),
-        (disallow("none", "b", ""), Err(KvAuthRule::RoleNotFound)),
-        (new_user("one"), Ok(11)),
-        (add_to_role("one", "r"), Ok(12)),
-        (remove_from_role("one", "root"), Err(KvAuthRule::RoleNotGranted)),
-        (remove_from_role("none", "r"), Err(KvAuthRule::UserNotFound)),
-        (passwd("none", "x"), Err(KvAuthRule::UserNotFound)),
-        (passwd("one", "x"), Ok(13)),
-        (remove_user("none"), Err(KvAuthRule::UserNotFound)),
+        (disallow("unknown", "b", ""), Err(KvAuthRule::RoleNotFound)),
+        (new_user("ann"), Ok(11)),
+        (add_to_role("ann", "r"), Ok(12)),
+        (remove_from_role("ann", "root"), Err(KvAuthRule::RoleNotGranted)),
+        (remove_from_role("unknown", "r"), Err(KvAuthRule::UserNotFound)),
+        (passwd("unknown", "x"), Err(KvAuthRule::UserNotFound)),
+        (passwd("ann", "x"), Ok(13)),
+        (remove_user("unknown"), Err(KvAuthRule::UserNotFound)),
         (KvAuthChange::Disable, Ok(13)),
     ];
     let mut log = log();
@@ -187,11 +187,11 @@ fn changes_are_validated_and_increment_the_auth_revision() {
             (ReadWrite, b"b", b"c")
         ]
     );
-    let entry = image.kv_auth().user("one").expect("added");
+    let entry = image.kv_auth().user("ann").expect("added");
     assert_eq!((&entry.roles[..], entry.since), (&[named("r")][..], 13));
     assert_eq!(entry.password, password("x"));
     let without_permission = KvAuthChange::GrantPermission {
-        role: named("none"),
+        role: named("unknown"),
         permission: None,
     };
     assert_eq!(
@@ -200,7 +200,7 @@ fn changes_are_validated_and_increment_the_auth_revision() {
     );
 }
 
-/// A log with authentication enabled at auth revision 7, and a user `one` that may write the key `k`.
+/// A log with authentication enabled at auth revision 7, and a user `ann` that may write the key `k`.
 fn enabled() -> Log {
     let mut log = log();
     for change in [
@@ -208,11 +208,11 @@ fn enabled() -> Log {
         add_to_role("root", "root"),
         new_role("writes"),
         allow("writes", KvAccess::Write, "k", ""),
-        new_user("one"),
+        new_user("ann"),
     ] {
         assert!(apply_change(&mut log, change).0.is_ok());
     }
-    assert!(log.apply(&Command::from(add_to_role("one", "writes"))).is_ok());
+    assert!(log.apply(&Command::from(add_to_role("ann", "writes"))).is_ok());
     let (outcome, revision) = apply_change(&mut log, enable_auth(1));
     assert_eq!((outcome.is_ok(), revision), (true, 7));
     log
@@ -224,32 +224,32 @@ fn commands_need_permission_while_auth_is_enabled() {
     let mut log = enabled();
     assert_eq!(log.apply(&put("k")), denied(KvAuthRule::UserEmpty));
     assert_eq!(
-        log.apply(&by("one", 6, put("k"))),
+        log.apply(&as_user("ann", 6, put("k"))),
         denied(KvAuthRule::OldRevision)
     );
     assert_eq!(
-        log.apply(&by("none", 7, put("k"))),
+        log.apply(&as_user("unknown", 7, put("k"))),
         denied(KvAuthRule::OldRevision)
     );
-    assert!(log.apply(&by("one", 7, put("k"))).is_ok());
+    assert!(log.apply(&as_user("ann", 7, put("k"))).is_ok());
     assert_eq!(
-        log.apply(&by("one", 7, put("l"))),
+        log.apply(&as_user("ann", 7, put("l"))),
         denied(KvAuthRule::PermissionDenied)
     );
-    assert!(log.apply(&by("root", 7, put("l"))).is_ok());
+    assert!(log.apply(&as_user("root", 7, put("l"))).is_ok());
     let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
     assert_eq!(log.apply(&grant), denied(KvAuthRule::UserEmpty));
-    assert!(log.apply(&by("one", 7, grant)).is_ok());
+    assert!(log.apply(&as_user("ann", 7, grant)).is_ok());
     let revoke = Command::Kv(KvCommand::RevokeLease { lease: 1 });
     assert_eq!(log.apply(&revoke), denied(KvAuthRule::UserEmpty));
-    assert!(log.apply(&by("one", 7, revoke)).is_ok());
-    let add = Command::from(new_user("two"));
+    assert!(log.apply(&as_user("ann", 7, revoke)).is_ok());
+    let add = Command::from(new_user("bob"));
     assert_eq!(log.apply(&add), denied(KvAuthRule::UserEmpty));
     assert_eq!(
-        log.apply(&by("one", 7, add.clone())),
+        log.apply(&as_user("ann", 7, add.clone())),
         denied(KvAuthRule::PermissionDenied)
     );
-    assert!(log.apply(&by("root", 7, add)).is_ok());
+    assert!(log.apply(&as_user("root", 7, add)).is_ok());
     assert!(log.apply(&create("books")).is_ok());
     assert_eq!(image(&log).kv_revision(), Revision(3));
 }
@@ -258,14 +258,14 @@ fn commands_need_permission_while_auth_is_enabled() {
 fn internal_commands_need_no_permission() {
     let mut log = enabled();
     let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
-    assert!(log.apply(&by("root", 7, grant)).is_ok());
+    assert!(log.apply(&as_user("root", 7, grant)).is_ok());
     let mut leased = put("l");
     if let Command::Kv(KvCommand::Txn(txn)) = &mut leased
         && let Some(KvOp::Put(put)) = txn.success.first_mut()
     {
         put.lease = 1;
     }
-    assert!(log.apply(&by("root", 7, leased)).is_ok());
+    assert!(log.apply(&as_user("root", 7, leased)).is_ok());
     // An expiry is an internal command, and has no caller.
     let grants = vec![image(&log).kv_lease(1).expect("granted").grant];
     assert!(
@@ -273,7 +273,7 @@ fn internal_commands_need_no_permission() {
             .is_ok()
     );
     assert_eq!(image(&log).kv_lease(1), None);
-    assert_eq!(image(&log).kv_revision(), Revision(3), "its key went with it");
+    assert_eq!(image(&log).kv_revision(), Revision(3), "the leased key is deleted");
     assert!(
         log.apply(&Command::Kv(KvCommand::Compact { revision: 3 }))
             .is_ok()
@@ -284,7 +284,7 @@ fn internal_commands_need_no_permission() {
 #[test]
 fn root_is_protected_while_auth_is_enabled() {
     let mut log = enabled();
-    let root = |change| by("root", 7, Command::from(change));
+    let root = |change| as_user("root", 7, Command::from(change));
     for change in [
         remove_user("root"),
         remove_from_role("root", "root"),
@@ -297,7 +297,7 @@ fn root_is_protected_while_auth_is_enabled() {
             "{case}"
         );
     }
-    assert!(log.apply(&root(enable_auth(2))).is_ok(), "it is enabled already");
+    assert!(log.apply(&root(enable_auth(2))).is_ok(), "enabling again is a no-op");
     let secret = |log: &Log| image(log).kv_auth().secret().cloned();
     assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![1; 32]))));
     assert!(log.apply(&root(KvAuthChange::Disable)).is_ok());
@@ -305,28 +305,28 @@ fn root_is_protected_while_auth_is_enabled() {
     assert_eq!(apply_change(&mut log, enable_auth(3)).1, 8);
     assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![3; 32]))));
     assert_eq!(
-        log.apply(&by("root", 7, put("k"))),
+        log.apply(&as_user("root", 7, put("k"))),
         Err(KvAuthRule::OldRevision.into()),
         "an earlier login is out of date"
     );
-    assert!(log.apply(&by("root", 8, put("k"))).is_ok());
+    assert!(log.apply(&as_user("root", 8, put("k"))).is_ok());
 }
 
 #[test]
 fn permissions_are_checked_when_a_command_is_applied() {
     let revocations: [(KvAuthChange, KvAuthRule); 5] = [
-        (remove_user("one"), KvAuthRule::OldRevision),
-        (passwd("one", "new"), KvAuthRule::OldRevision),
-        (remove_from_role("one", "writes"), KvAuthRule::PermissionDenied),
+        (remove_user("ann"), KvAuthRule::OldRevision),
+        (passwd("ann", "new"), KvAuthRule::OldRevision),
+        (remove_from_role("ann", "writes"), KvAuthRule::PermissionDenied),
         (disallow("writes", "k", ""), KvAuthRule::PermissionDenied),
         (remove_role("writes"), KvAuthRule::PermissionDenied),
     ];
     for (change, rule) in revocations {
         let case = format!("{change:?}");
         let mut log = enabled();
-        assert!(log.apply(&by("one", 7, put("k"))).is_ok());
-        assert!(log.apply(&by("root", 7, Command::from(change))).is_ok(), "{case}");
-        assert_eq!(log.apply(&by("one", 7, put("k"))), Err(rule.into()), "{case}");
+        assert!(log.apply(&as_user("ann", 7, put("k"))).is_ok());
+        assert!(log.apply(&as_user("root", 7, Command::from(change))).is_ok(), "{case}");
+        assert_eq!(log.apply(&as_user("ann", 7, put("k"))), Err(rule.into()), "{case}");
     }
 }
 
@@ -336,7 +336,7 @@ fn auth_commands_are_rejected_below_their_feature_level() {
     assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
     let rejection = Rejection::FeatureLevel { needs: 4, has: 3 };
     assert_eq!(log.apply(&Command::from(new_user("a"))), Err(rejection.clone()));
-    assert_eq!(log.apply(&by("a", 1, put("k"))), Err(rejection));
+    assert_eq!(log.apply(&as_user("a", 1, put("k"))), Err(rejection));
     assert!(log.apply(&put("k")).is_ok());
 }
 

@@ -72,7 +72,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     assert_eq!(
         log.apply(&put("a", 7)),
         Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 })),
-        "it is gone"
+        "the lease was revoked"
     );
     assert_eq!(
         log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
@@ -84,7 +84,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
         Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(6)
         })),
-        "without keys there is no revision"
+        "revoking a lease without keys creates no revision"
     );
 }
 
@@ -182,12 +182,12 @@ fn invalid_grants_are_rejected_and_change_nothing() {
         assert_eq!(log.machine.image().content_digest(), before);
     }
     for lease in [i64::MIN, i64::MAX, -1] {
-        assert!(log.apply(&grant(lease)).is_ok(), "clients choose any number");
+        assert!(log.apply(&grant(lease)).is_ok(), "any non-zero id is valid");
     }
-    let mut below = Log::new();
-    assert!(below.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
+    let mut old_level = Log::new();
+    assert!(old_level.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
     assert_eq!(
-        below.apply(&grant(7)),
+        old_level.apply(&grant(7)),
         Err(Rejection::FeatureLevel { needs: 3, has: 2 })
     );
 }

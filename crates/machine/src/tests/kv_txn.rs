@@ -1,4 +1,5 @@
-//! Tests of etcd transactions.
+//! Tests of etcd transactions. An expected result has the form `revision: succeeded`, then `revision result`
+//! for each operation. A key is shown as `key=value c<create revision> m<mod revision> v<version>`.
 
 use bytes::Bytes;
 use quorate_kv::{
@@ -75,7 +76,7 @@ fn row(row: &KeyRow) -> String {
 
 fn format_result(result: &KvTxnResult) -> String {
     let rows = |rows: &[KeyRow]| rows.iter().map(row).collect::<Vec<_>>().join(", ");
-    let one = |result: &KvResult| {
+    let format_op = |result: &KvResult| {
         let kind = match &result.kind {
             KvResultKind::Range(KvRangeResult { rows: found, .. }) => format!("got {}", rows(found)),
             KvResultKind::Put { before } => format!("put over {}", rows(before.as_slice())),
@@ -84,7 +85,7 @@ fn format_result(result: &KvTxnResult) -> String {
         };
         format!("{} {kind}", result.revision)
     };
-    let results: Vec<_> = result.results.iter().map(one).collect();
+    let results: Vec<_> = result.results.iter().map(format_op).collect();
     format!(
         "{} {}",
         if result.succeeded { "yes" } else { "no" },
@@ -110,12 +111,12 @@ fn transactions_behave_as_in_etcd() {
             "2: yes 2 put over ",
         ),
         (
-            "reads make none",
+            "reads make no revision",
             txn_of(vec![get("a"), get("x")]),
             "2: yes 2 got a=1 c2 m2 v1; 2 got ",
         ),
         (
-            "nor does deleting nothing",
+            "deleting a missing key makes no revision",
             txn_of(vec![delete("x", "")]),
             "2: yes 2 deleted 0: ",
         ),
@@ -126,7 +127,7 @@ fn transactions_behave_as_in_etcd() {
                  3 got b=1 c3 m3 v1",
         ),
         (
-            "the other branch",
+            "a false compare runs the failure branch",
             KvTxn {
                 compares: vec![version("a", 2), version("b", 7)],
                 success: vec![put("a", "never")],
@@ -157,7 +158,7 @@ fn transactions_behave_as_in_etcd() {
             "7: yes 7 put over ; 7 got a=9 c7 m7 v1",
         ),
         (
-            "a value that is kept",
+            "ignore_value keeps the value",
             txn_of(vec![
                 KvOp::Put(KvPut {
                     key: bytes("a"),

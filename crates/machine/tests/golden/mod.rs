@@ -1,4 +1,4 @@
-//! Old logs and snapshots, from which every build must reach exactly the same state.
+//! Replays logs and snapshots of earlier releases, from which every build must compute the same state.
 //!
 //! `v1.log` holds entries as replicas of feature level 1 wrote them, each with the digest of the state after
 //! it. `v1.snapshot` holds the records of a snapshot taken at its end. Each level has such a pair. The files

@@ -54,25 +54,25 @@ fn steps() -> Vec<Step> {
     let mut steps = vec![Step {
         stamp_ms: 1_700_000_000_000,
         request: None,
-        command: every_type(),
+        command: create_with_every_type(),
     }];
     let mut runner = TestRunner::deterministic();
     while steps.len() < 400 {
         steps.extend(log().new_tree(&mut runner).unwrap().current());
     }
-    // These go first, before random commands can enable authentication.
+    // Insert the scripted steps first, before random commands can enable authentication.
     steps.splice(
         1..1,
-        results_around_the_bound()
+        results_around_the_size_limit()
             .into_iter()
-            .chain(operations())
+            .chain(etcd_operations())
             .chain(role_election()),
     );
     steps
 }
 
 /// Results just below and just above the limit for caching them whole.
-fn results_around_the_bound() -> Vec<Step> {
+fn results_around_the_size_limit() -> Vec<Step> {
     let (client, key) = (ClientId(9), Bytes::from("bound"));
     let txn = |success| {
         Command::from(KvTxn {
@@ -121,7 +121,7 @@ fn results_around_the_bound() -> Vec<Step> {
 }
 
 /// Writes under each alarm, changes to pending members, a bcrypt hash and a first token secret.
-fn operations() -> Vec<Step> {
+fn etcd_operations() -> Vec<Step> {
     let alarm = |kind, active| {
         Command::Kv(KvCommand::SetAlarm {
             alarm: KvAlarm { kind, member: 1 },
@@ -175,7 +175,8 @@ fn operations() -> Vec<Step> {
     commands.into_iter().zip(4..).map(step).collect()
 }
 
-/// Grants, reservations, a preemption, a transfer, a revocation, an expiry and a change of cluster.
+/// An election for a role: grants, reservations, a preemption, a transfer, a revocation, an expiry, and a
+/// heartbeat with another cluster id. Each command is paired with its time in ms after the start.
 fn role_election() -> Vec<Step> {
     const START_MS: u64 = 1_700_000_000_000;
     let id = |name: &str| Bytes::from(name.repeat(16));
@@ -242,7 +243,7 @@ fn role_election() -> Vec<Step> {
     commands.map(step).into()
 }
 
-fn every_type() -> Command {
+fn create_with_every_type() -> Command {
     let mut fields: Vec<_> = DataType::ALL.iter().copied().map(field).collect();
     // A collection may have at most four vector fields.
     fields.retain(|field| {

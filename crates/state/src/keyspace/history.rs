@@ -1,8 +1,8 @@
 //! The recent changes of a keyspace, from which a watcher can resume at any replica.
 //!
-//! The history holds every change set from its floor on. The floor rises only when a limit or a command
-//! requires it. This happens at the same entry on every replica, because the limits count only applied
-//! changes.
+//! The history holds every change set from its floor, the oldest retained revision, on. The floor rises only
+//! when a limit or a command requires it. This happens at the same log entry on every replica, because the
+//! limits count only applied changes.
 //!
 //! The metadata history is trimmed to [`WATCH_HISTORY_CHANGES`] and [`WATCH_HISTORY_BYTES`]. The newest set
 //! stays even if it alone exceeds them, so that an up-to-date watcher never finds its next change compacted.
@@ -46,7 +46,6 @@ pub struct History {
 }
 
 impl History {
-    /// An empty history that is complete from `floor` on.
     pub(crate) fn new(floor: Revision) -> Self {
         Self {
             sets: OrdMap::new(),
@@ -75,7 +74,7 @@ impl History {
         self.changes
     }
 
-    /// The size of their keys and values, in bytes.
+    /// The size of the keys and values in the changes from the floor on, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -125,7 +124,7 @@ impl History {
     }
 
     /// Raises the floor, and leaves the sets below it in memory. `changes` and `bytes` are the totals of the
-    /// sets passed.
+    /// sets between the old and the new floor.
     pub(crate) fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
         self.floor = floor;
         self.changes -= changes;

@@ -4,8 +4,8 @@
 //! O(1), and so is the digest update for each changed row.
 //!
 //! Keys and values are opaque bytes here; a [`Table`](crate::Table) gives them types. The etcd store
-//! uses separate keyspaces, each with its own revision and history. They store their rows differently from
-//! the metadata (`storage`).
+//! uses separate keyspaces, each with its own revision and history. They use [`SharedRows`], while the
+//! coordinator's metadata uses [`Packed`].
 
 pub(crate) mod cursor;
 pub(crate) mod history;
@@ -170,18 +170,18 @@ impl<S: RowStorage> Keyspace<S> {
         self.history.discard_before(floor);
     }
 
-    /// Raises the floor of the history, and leaves the sets below it in memory. `changes` and `bytes` are the
-    /// totals of the sets passed.
+    /// Raises the history's floor (its oldest revision), and keeps older change sets in memory. `changes` and
+    /// `bytes` are the totals of the change sets between the old and the new floor.
     pub fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
         self.history.raise_floor(floor, changes, bytes);
     }
 
-    /// Removes a set that lies below the floor.
+    /// Removes a change set that lies below the floor.
     pub fn remove_compacted(&mut self, revision: Revision) {
         self.history.remove_compacted(revision);
     }
 
-    /// What [`Self::digest`] must be, computed from the rows.
+    /// Recomputes the digest from the rows, to check [`Self::digest`].
     pub fn recomputed_digest(&self) -> u128 {
         let mut sum = 0u128;
         self.rows
@@ -245,13 +245,13 @@ impl Keyspace<SharedRows> {
         bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
     ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
         // Most reads are of one key. A range would seek both of its ends, and allocate for each.
-        let (one, many) = match bounds {
+        let (single, range) = match bounds {
             (Bound::Included(first), Bound::Included(last)) if first == last => {
                 (self.rows.get_key_value(first), None)
             }
             _ => (None, Some(self.rows.range::<_, [u8]>(bounds))),
         };
-        one.into_iter().chain(many.into_iter().flatten())
+        single.into_iter().chain(range.into_iter().flatten())
     }
 
     /// The keys whose rows differ from those in `before`, each with its old and new row. The cost is

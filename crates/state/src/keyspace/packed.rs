@@ -3,7 +3,7 @@
 //! There may be many millions of rows. In a page, a row takes little more than its own bytes, and less if its
 //! key shares a prefix with its neighbours. A separate allocation would double that, through allocator
 //! overhead, a reference count and a tree entry. Pages are immutable: a write creates one or two new pages,
-//! and older images keep the old ones. Leases are not stored, because only etcd keys have them.
+//! and older clones keep the old pages. Leases are not stored, because only etcd keys have them.
 
 pub(crate) mod page;
 #[cfg(test)]
@@ -17,7 +17,7 @@ use imbl::OrdSet;
 
 use super::row::{Row, RowRef};
 use super::storage::{Put, RowStorage, ScannedKey};
-use page::{EncodedRow, Page, SearchKey, encode, join_key, shared, size};
+use page::{EncodedRow, Page, SearchKey, encode, join_key, shared_prefix_len, size};
 
 /// A page is split when an insert makes it longer than this. Every write copies a page.
 const PAGE_BYTES: usize = 2_048;
@@ -95,7 +95,7 @@ impl Packed {
 
     /// Replaces a page with its edited version, which may be several pages.
     fn replace(&mut self, old: &Page, new: Vec<Page>) {
-        // An insert replaces a page that has the same first key.
+        // Pages compare by first key, so the insert below replaces `old` unless that key has changed.
         if new.first() != Some(old) {
             self.pages.remove(old);
         }
@@ -112,7 +112,7 @@ fn pack_pages(rows: &[EncodedRow<'_>], cut: Option<usize>, bytes: usize) -> Vec<
     if rows.len() < 2 || length <= bytes {
         return vec![Page::new(rows)];
     }
-    let (shared, mut half) = (shared(rows), 0);
+    let (shared, mut half) = (shared_prefix_len(rows), 0);
     let middle = rows.iter().position(|row| {
         half += row.size(shared);
         half >= length / 2
@@ -127,7 +127,7 @@ fn pack_pages(rows: &[EncodedRow<'_>], cut: Option<usize>, bytes: usize) -> Vec<
 /// The rows of a page. The values share the page's memory, and the keys share one new allocation.
 fn owned(page: &Page) -> impl Iterator<Item = (Bytes, Arc<Row>)> + use<'_> {
     let keys: Vec<_> = (0..page.len()).flat_map(|at| page.entry(at).0).collect();
-    let (values, mut keys) = (page.shared(), Bytes::from(keys.concat()));
+    let (values, mut keys) = (page.shared_body(), Bytes::from(keys.concat()));
     (0..page.len()).map(move |at| {
         let (key, row) = page.entry(at);
         let key = keys.split_to(key[0].len() + key[1].len());
@@ -165,9 +165,9 @@ impl RowStorage for Packed {
         } else {
             // For sequential inserts, split at the new row. Splitting in the middle would leave half-empty
             // pages behind.
-            let follows = |before: usize| page.entry(before).1.create_revision == row.create_revision;
-            let in_order = !exists && (at == page.len() || at.checked_sub(1).is_some_and(follows));
-            let mut rows = page.all();
+            let same_commit = |before: usize| page.entry(before).1.create_revision == row.create_revision;
+            let in_order = !exists && (at == page.len() || at.checked_sub(1).is_some_and(same_commit));
+            let mut rows = page.encoded_rows();
             rows.splice(at..at + usize::from(exists), [new]);
             pack_pages(&rows, in_order.then_some(at), bytes_max)
         };
@@ -199,9 +199,9 @@ impl RowStorage for Packed {
             } else {
                 (&left, &neighbour)
             };
-            // The merged page may be larger than both together, because their keys may share a shorter
-            // prefix.
-            let pages = pack_pages(&[first.all(), second.all()].concat(), None, GROWN_PAGE_BYTES);
+            // Merging can shorten the common key prefix, so the rows may need more than one page.
+            let rows = [first.encoded_rows(), second.encoded_rows()].concat();
+            let pages = pack_pages(&rows, None, GROWN_PAGE_BYTES);
             self.replace(&page, pages);
         } else {
             self.replace(&page, vec![left]);

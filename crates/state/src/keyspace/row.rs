@@ -32,7 +32,7 @@ impl From<v1::Row> for Row {
     }
 }
 
-/// A row of a keyspace.
+/// The digest of one row, covering its keyspace, key, value and metadata.
 pub fn row_digest(keyspace: KeyspaceTag, key: &[u8], row: RowRef<'_>) -> u128 {
     let input = DigestInput::new(b'r', 56 + key.len() + row.value.len())
         .number(u64::from(keyspace.number()))
@@ -50,7 +50,7 @@ pub fn row_digest(keyspace: KeyspaceTag, key: &[u8], row: RowRef<'_>) -> u128 {
 /// Identifies a keyspace. The number is part of digests and snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyspaceTag {
-    /// The typed rows that the domains write.
+    /// The coordinator's tables, and etcd's alarms and pending members.
     Meta = 1,
     /// etcd's keys.
     Kv = 2,

@@ -17,11 +17,11 @@ pub trait RowStorage: Clone + Default {
     /// The row of a key.
     fn row(&self, key: &[u8]) -> Option<Arc<Row>>;
 
-    /// Puts the row that `row` builds from the key's current row.
+    /// Stores the row that the closure `row` builds from the key's current row.
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put;
 
-    /// The stored buffer of a key, for a caller that wants to share it. `None` if keys are not stored in one
-    /// piece.
+    /// The stored buffer of a key, for a caller that wants to share it. `None` if the storage splits keys
+    /// into prefix and suffix.
     fn stored_key(&self, _key: &[u8]) -> Option<&Bytes> {
         None
     }
@@ -69,11 +69,11 @@ impl RowStorage for SharedRows {
     }
 
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
-        if let Some((kept, current)) = self.get_key_value_mut(&key) {
+        if let Some((stored, current)) = self.get_key_value_mut(&key) {
             let after = Arc::new(row(Some(current)));
             let before = Some(std::mem::replace(current, Arc::clone(&after)));
             return Put {
-                key: kept.clone(),
+                key: stored.clone(),
                 before,
                 after,
             };
@@ -84,7 +84,7 @@ impl RowStorage for SharedRows {
     }
 
     fn stored_key(&self, key: &[u8]) -> Option<&Bytes> {
-        self.get_key_value(key).map(|(kept, _)| kept)
+        self.get_key_value(key).map(|(stored, _)| stored)
     }
 
     fn take(&mut self, key: &[u8]) -> Option<Arc<Row>> {

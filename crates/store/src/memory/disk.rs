@@ -100,8 +100,8 @@ impl MemoryDisk {
         self.lock().durable = image;
     }
 
-    /// Simulates a crash. `choose` picks how many of the pending jobs reach the disk, and `tear` how many
-    /// entries of the next one.
+    /// Simulates a crash. Given the number of pending jobs, `choose` returns how many become durable. Given
+    /// the number of entries in the next job, `tear` returns how many of those become durable.
     fn crash_keeping(&self, choose: impl Fn(usize) -> usize, tear: impl Fn(usize) -> usize) {
         let mut state = self.lock();
         if let Some(owner) = state.owner.take() {
@@ -138,7 +138,7 @@ impl MemoryDisk {
         self.changed.notify_waiters();
     }
 
-    /// Makes each flush that starts from now on take this much longer. Zero ends it.
+    /// Makes each flush that starts from now on take this much longer. Zero restores the normal latency.
     pub fn slow_down(&self, by: Duration) {
         self.lock().slowdown = by;
     }
@@ -173,7 +173,7 @@ impl MemoryDisk {
         match self.lock().durable.log.read(from, to, usize::MAX) {
             Lookup::InMemory(entries) => entries,
             Lookup::OnDisk { .. } => {
-                unreachable!("the simulated disk keeps its whole log in the tail")
+                unreachable!("the simulated disk keeps its whole log in memory")
             }
         }
     }
@@ -199,7 +199,6 @@ impl MemoryDisk {
     }
 }
 
-/// A random number from 0 to `max`, inclusive.
 fn random_up_to(max: usize) -> usize {
     let max = u64::try_from(max).unwrap_or(u64::MAX);
     usize::try_from(entropy::random_u64() % (max + 1)).unwrap_or(0)
@@ -212,14 +211,14 @@ impl DiskState {
             .is_some_and(|current| Arc::ptr_eq(current, owner))
     }
 
-    /// The error that writing `more` bytes would cause, if any.
-    pub(super) fn write_error(&self, more: usize) -> Option<std::io::Error> {
+    /// The error that writing `added` bytes would cause, if any.
+    pub(super) fn write_error(&self, added: usize) -> Option<std::io::Error> {
         if self.failing {
             return Some(std::io::Error::other("the simulated disk fails writes"));
         }
         let bytes_max = self.bytes_max?;
         let snapshot = self.durable.snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len());
-        let used = self.durable.log.tail_bytes() + snapshot + more;
+        let used = self.durable.log.tail_bytes() + snapshot + added;
         (u64::try_from(used).unwrap_or(u64::MAX) > bytes_max).then(|| std::io::ErrorKind::StorageFull.into())
     }
 
@@ -238,7 +237,7 @@ impl DiskState {
 }
 
 impl LogView {
-    /// Replays a write that another view has validated.
+    /// Applies a write to the durable log. The store's in-memory log has already validated the write.
     fn apply_job(&mut self, job: &Job) {
         let Job::Write(request) = job else { return };
         let replayed = match &request.write {

@@ -41,7 +41,7 @@ pub(super) struct Host {
 
 impl Host {
     /// Waits for the duration of one flush, and then lets `write` change the durable state. Fails with
-    /// [`StoreError::Closed`] when the machine crashed meanwhile, or was closed; or the first fault.
+    /// [`StoreError::Closed`] if the store crashed or was closed, or with its first fault if it has failed.
     pub(super) async fn flush<T>(
         &self,
         write: impl FnOnce(&mut DiskState) -> Result<T, StoreError>,

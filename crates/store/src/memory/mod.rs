@@ -100,7 +100,7 @@ async fn flush(host: Host) {
                 disk.lock().in_flight = Some(batch);
                 host.wait_for_latency().await;
                 let mut state = disk.lock();
-                // A crash has taken the batch.
+                // If the batch is gone, a simulated crash removed it during the wait.
                 let Some(batch) = state.in_flight.take() else {
                     return;
                 };
@@ -160,7 +160,7 @@ impl Store for MemoryStore {
         Box::pin(async move {
             match self.host.log_queue.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
-                Err(_) => unreachable!("the simulated disk's tail holds every entry"),
+                Err(_) => unreachable!("the simulated disk keeps its whole log in memory"),
             }
         })
     }

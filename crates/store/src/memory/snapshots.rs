@@ -104,7 +104,7 @@ impl SnapshotReader for Reader {
     }
 }
 
-/// A store's single incoming transfer. Received bytes outlive the handle, but not a crash.
+/// A store's single incoming transfer. Received bytes survive dropping its [`Inbox`], but not a crash.
 #[derive(Clone, Default)]
 pub(super) struct Inboxes {
     current: Arc<Mutex<Transfer>>,
@@ -114,7 +114,7 @@ pub(super) struct Inboxes {
 struct Transfer {
     id: Option<SnapshotId>,
     bytes: Vec<u8>,
-    /// Incremented for each new handle, which supersedes the older ones.
+    /// Incremented for each new [`Inbox`], which supersedes the older inboxes.
     handle: u64,
 }
 
@@ -158,25 +158,25 @@ impl Inbox {
 
 impl SnapshotInbox for Inbox {
     fn offset(&self) -> u64 {
-        self.lock().map_or(0, |arrived| len(&arrived.bytes))
+        self.lock().map_or(0, |transfer| len(&transfer.bytes))
     }
 
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
             let size = chunk.len();
             self.host.flush(|state| state.check_writable(size)).await?;
-            let mut arrived = self.lock()?;
-            check_chunk(self.id, len(&arrived.bytes), offset, len(&chunk))?;
-            arrived.bytes.extend_from_slice(&chunk);
-            Ok(len(&arrived.bytes))
+            let mut transfer = self.lock()?;
+            check_chunk(self.id, len(&transfer.bytes), offset, len(&chunk))?;
+            transfer.bytes.extend_from_slice(&chunk);
+            Ok(len(&transfer.bytes))
         })
     }
 
     fn finish(self: Box<Self>) -> BoxFuture<'static, Result<Snapshot, StoreError>> {
         Box::pin(async move {
             let bytes = {
-                let mut arrived = self.lock()?;
-                let (arrived_bytes, announced) = (len(&arrived.bytes), self.id.bytes);
+                let mut transfer = self.lock()?;
+                let (arrived_bytes, announced) = (len(&transfer.bytes), self.id.bytes);
                 if arrived_bytes < announced {
                     return Err(SnapshotError::Incomplete {
                         arrived: arrived_bytes,
@@ -184,8 +184,8 @@ impl SnapshotInbox for Inbox {
                     }
                     .into());
                 }
-                arrived.id = None;
-                Bytes::from(std::mem::take(&mut arrived.bytes))
+                transfer.id = None;
+                Bytes::from(std::mem::take(&mut transfer.bytes))
             };
             let snapshot = match check_received(self.id, bytes.as_ref()) {
                 Ok(snapshot) => snapshot,

@@ -13,7 +13,6 @@ use super::meta::{Snapshot, SnapshotMeta};
 use super::trailer;
 use crate::error::SnapshotError;
 
-/// For sequential reads.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// An iterator over the records of a snapshot file.
@@ -33,7 +32,7 @@ pub struct SnapshotFile {
 
 impl SnapshotFile {
     /// Opens a file and reads its header. Opening and iterating both block. Fails with [`SnapshotError::Io`]
-    /// when it cannot be read, another when it is no snapshot that this version reads.
+    /// if the file cannot be read, and with another error if it is not a snapshot in a supported format.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let opened = File::open(path).and_then(|file| {
             let found = file.metadata()?;
@@ -115,7 +114,7 @@ mod tests {
     use super::super::{Encoder, Trailer};
     use super::*;
 
-    fn written(records: &[&[u8]]) -> Vec<u8> {
+    fn encode_file(records: &[&[u8]]) -> Vec<u8> {
         let mut out = Vec::new();
         let mut encoder = Encoder::new(SnapshotMeta::default(), &mut out);
         for record in records {
@@ -129,7 +128,7 @@ mod tests {
     fn end_is_reported_only_after_the_whole_file_is_verified() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
-        let whole = written(&[b"one", b"two"]);
+        let whole = encode_file(&[b"one", b"two"]);
         fs::write(&path, &whole).unwrap();
         let mut file = SnapshotFile::open(&path).unwrap();
         let records: Vec<Bytes> = file.by_ref().map(Result::unwrap).collect();
@@ -144,8 +143,8 @@ mod tests {
             let Ok(mut file) = SnapshotFile::open(&path) else {
                 continue;
             };
-            assert!(file.by_ref().any(|record| record.is_err()), "{cut} bytes");
-            assert!(file.next().is_none() && file.end().is_none(), "{cut} bytes");
+            assert!(file.by_ref().any(|record| record.is_err()), "cut at {cut}");
+            assert!(file.next().is_none() && file.end().is_none(), "cut at {cut}");
         }
     }
 
@@ -159,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn a_trailer_of_etcds_tools_is_accepted_and_checked() {
+    fn the_etcdctl_trailer_is_accepted_and_verified() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
-        let snapshot = written(&[b"one", b"two"]);
+        let snapshot = encode_file(&[b"one", b"two"]);
         let mut trailer = Trailer::new();
         trailer.update(&snapshot);
         let whole = [&snapshot[..], &trailer.finish()].concat();
@@ -170,14 +169,14 @@ mod tests {
         for at in 0..whole.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 1 << (at % 8);
-            assert!(read(&path, &flipped).is_err(), "a bit of byte {at}");
+            assert!(read(&path, &flipped).is_err(), "flipped a bit in byte {at}");
         }
         for cut in 0..whole.len() {
             // The only valid truncation removes exactly the trailer.
             assert_eq!(
                 read(&path, &whole[..cut]).is_ok(),
                 cut == snapshot.len(),
-                "{cut} bytes"
+                "cut at {cut}"
             );
         }
         let longer = [&whole[..], &[0; 512]].concat();
@@ -190,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn file_without_a_trailer_may_have_a_trailers_length() {
+    fn a_file_whose_length_only_suggests_a_trailer_is_accepted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
-        let bare = written(&[b""]).len();
-        let missing = (512 + 32 - bare % 512) % 512;
-        let snapshot = written(&[vec![7; missing].as_slice()]);
+        let empty_len = encode_file(&[b""]).len();
+        let padding = (512 + 32 - empty_len % 512) % 512;
+        let snapshot = encode_file(&[vec![7; padding].as_slice()]);
         assert_eq!(snapshot.len() % 512, 32);
-        assert_eq!(read(&path, &snapshot).unwrap(), [vec![7; missing]]);
+        assert_eq!(read(&path, &snapshot).unwrap(), [vec![7; padding]]);
     }
 
     #[test]

@@ -226,7 +226,6 @@ impl<R: Read> FrameReader<R> {
         self.format
     }
 
-    /// The header.
     pub(crate) fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
@@ -466,7 +465,7 @@ mod tests {
         let cases: [(&str, Vec<&[u8]>); 4] = [
             ("no records", vec![]),
             ("an empty record", vec![b""]),
-            ("several", vec![b"a", b"", b"ccc"]),
+            ("three records", vec![b"a", b"", b"ccc"]),
             ("several blocks", vec![&large, b"small", &large, &large, b"last"]),
         ];
         for (name, want) in cases {
@@ -527,9 +526,9 @@ mod tests {
         newer.put_slice(&[0; 6]);
         newer.put_u32(crc32fast::hash(&newer));
         let cases: [(&str, &[u8], &str); 4] = [
-            ("nothing", b"", "ends too early"),
+            ("an empty file", b"", "ends too early"),
             (
-                "something else",
+                "another file type",
                 b"\x89PNG, or twenty other bytes",
                 "not a Quorate snapshot",
             ),

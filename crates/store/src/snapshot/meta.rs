@@ -17,7 +17,7 @@ pub struct SnapshotMeta {
 }
 
 /// Identifies the exact bytes of a snapshot file. Two snapshots at the same position may differ, and a
-/// transfer must not resume one with the other.
+/// partial transfer of one snapshot must not be resumed with the bytes of the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SnapshotId {
     /// The last entry it covers.
@@ -53,6 +53,6 @@ pub struct Snapshot {
 /// Records that are produced lazily, as they are written.
 pub type SnapshotRecords = Box<dyn Iterator<Item = Bytes> + Send>;
 
-/// Records per write: about a megabyte, unless rows are large. Two or three copies of them are in memory
-/// during the write, and the process does not shrink afterwards.
+/// Records per write, usually about a megabyte in total. The number is small because a write keeps two or
+/// three copies of its records, and the allocator does not return that memory afterwards.
 pub const RECORDS_PER_WRITE: usize = 16;

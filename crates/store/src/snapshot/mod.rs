@@ -21,8 +21,8 @@ pub use trailer::Trailer;
 /// Writes one snapshot. If it is dropped before `finish`, it leaves nothing behind.
 pub trait SnapshotWriter: Send {
     /// Adds records in order, and resolves when they are in the file. The disk store runs the iterator on its
-    /// own thread, so a large state, which takes seconds, does not occupy one of the caller's. the snapshot
-    /// is lost, but the store keeps running.
+    /// own thread, so writing a large state, which takes seconds, does not block the caller's threads. On an
+    /// error, the snapshot is lost, but the store keeps running.
     fn write_all(&mut self, records: SnapshotRecords) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Adds a list of records, like [`Self::write_all`].
@@ -60,9 +60,9 @@ pub trait SnapshotInbox: Send {
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>>;
 
     /// Verifies and installs the snapshot. When this resolves, it is durable and is the store's newest
-    /// snapshot. Fails with [`SnapshotError::Damaged`](crate::SnapshotError::Damaged) when it is not what its
-    /// id says; what arrived is dropped then. [`SnapshotError::Superseded`](crate::SnapshotError::Superseded)
-    /// when the store has a newer one.
+    /// snapshot. Fails with [`SnapshotError::Damaged`](crate::SnapshotError::Damaged) and discards the
+    /// received bytes if they do not match the id. Fails with
+    /// [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) if the store has a newer snapshot.
     fn finish(self: Box<Self>) -> BoxFuture<'static, Result<Snapshot, StoreError>>;
 }
 

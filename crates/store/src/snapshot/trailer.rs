@@ -37,7 +37,7 @@ impl Trailer {
     /// Returns the trailer to append.
     #[must_use]
     pub fn finish(mut self) -> Bytes {
-        // Less than a sector.
+        // The padding is shorter than a sector, so the conversion cannot fail.
         let zeros = usize::try_from(zeros(self.bytes)).unwrap_or_default();
         let mut trailer = vec![0; zeros];
         self.sum.update(&trailer);
@@ -52,8 +52,8 @@ impl Trailer {
     }
 }
 
-/// Whether a file of this length can have a trailer. One in 512 files without one has such a length by
-/// chance.
+/// Whether a file has the length of a file with a trailer. By chance, so does one in 512 files that have no
+/// trailer.
 pub(crate) fn is_possible(length: u64) -> bool {
     length % SECTOR_BYTES == SUM_BYTES
 }

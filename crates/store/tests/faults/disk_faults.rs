@@ -19,13 +19,13 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_full_disk_fails_a_snapshot_and_the_log_goes_on", || {
         run(full_for_a_snapshot())
     }),
-    ("a_failing_disk_stops_the_store_once", || run(failing_disk())),
-    ("a_failing_disk_stops_the_facts_too", || run(failing_metadata())),
+    ("a_failing_disk_gives_all_calls_one_fault", || run(failing_disk())),
+    ("a_failed_metadata_write_stops_the_store", || run(failing_metadata())),
     ("a_failing_disk_stops_a_store_that_receives_a_snapshot", || {
         run(failing_while_receiving())
     }),
     ("a_read_only_disk_is_rejected", || run(read_only_disk())),
-    ("a_disk_with_holes_is_rejected", || run(disk_with_holes())),
+    ("a_truncated_device_is_rejected", || run(truncated_device())),
 ];
 
 fn run(test: impl Future<Output = ()>) {
@@ -86,7 +86,7 @@ async fn full_disk() {
     );
     assert!(
         save_vote(&store, vote(1, false)).await.is_err(),
-        "nothing is retried"
+        "writes after the fault fail too"
     );
     assert_eq!(store.fault().borrow().as_ref().unwrap().to_string(), error);
     store.close().await;
@@ -97,7 +97,7 @@ async fn full_disk() {
             assert!(read_all(&store).await.len() as u64 >= next);
             store.close().await;
         }
-        Err(line) => assert!(line.contains("no space is left at"), "{line}"),
+        Err(message) => assert!(message.contains("no space is left at"), "{message}"),
     }
     fs::remove_file(filler).unwrap();
     let store = open(&path, small()).await.unwrap();
@@ -161,7 +161,7 @@ async fn failing_disk() {
     );
     assert!(
         std::error::Error::source(&error).is_some(),
-        "it carries its cause"
+        "the error has a source"
     );
     assert_eq!(
         second.unwrap_err().to_string(),
@@ -177,7 +177,7 @@ async fn failing_disk() {
     store.close().await;
 }
 
-/// A replica that needs a snapshot is sent nothing else, so if its store kept running, it would wait forever.
+/// The store must stop: the leader sends this replica only the snapshot, so no log write would ever fail.
 async fn failing_while_receiving() {
     let device = Device::new(64).unwrap();
     let path = device.path().join("data");
@@ -191,7 +191,7 @@ async fn failing_while_receiving() {
         ..kept.id
     };
     let Err(error) = store.receive_snapshot(next).await.map(drop) else {
-        panic!("a dead disk takes no snapshot");
+        panic!("receiving a snapshot must fail on a failed disk");
     };
     let error = error.to_string();
     assert!(
@@ -225,7 +225,7 @@ async fn failing_metadata() {
     drop(store);
     device.power_on();
     let store = open(&path, small()).await.unwrap();
-    assert_eq!(store.facts().memberships.len(), 1);
+    assert_eq!(store.facts().memberships.len(), 1); // `facts` returns the directory's metadata.
     store.close().await;
 }
 
@@ -239,10 +239,10 @@ async fn read_only_disk() {
     device.unmount().unwrap();
     device.mount("ro").unwrap();
     for path in [path.clone(), device.path().join("new")] {
-        let line = open(&path, small()).await.map(drop).unwrap_err();
+        let error = open(&path, small()).await.map(drop).unwrap_err();
         assert!(
-            line.contains("cannot be written; give the replica's user write access"),
-            "{line}"
+            error.contains("cannot be written; give the replica's user write access"),
+            "{error}"
         );
     }
     device.unmount().unwrap();
@@ -253,7 +253,7 @@ async fn read_only_disk() {
     );
 }
 
-async fn disk_with_holes() {
+async fn truncated_device() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
     let store = open(&path, small()).await.unwrap();
@@ -273,7 +273,7 @@ async fn disk_with_holes() {
     device.power_on();
     let image = OpenOptions::new().write(true).open(device.image()).unwrap();
     image.set_len(24 << 20).unwrap();
-    let line = open(&path, small()).await.map(drop).unwrap_err();
-    assert!(line.contains(&*path.to_string_lossy()), "{line}");
+    let error = open(&path, small()).await.map(drop).unwrap_err();
+    assert!(error.contains(&*path.to_string_lossy()), "{error}");
     image.set_len(64 << 20).unwrap();
 }

@@ -27,7 +27,7 @@ pub(crate) fn write_if_child() {
     }
 }
 
-/// Small chunks rotate often, the default ones hardly ever.
+/// Picks small log chunk files, which rotate often, or the default size, which hardly ever rotates.
 fn options() -> DiskOptions {
     match quorate_host::entropy::random_u64() % 2 {
         0 => small(),
@@ -106,7 +106,7 @@ fn kill_rounds() {
             "no {kind:?} was ever acknowledged"
         );
     }
-    println!("{ROUNDS} kills, {ack_count} acknowledgements, all there: {acknowledged:?}");
+    println!("{ROUNDS} kills, {ack_count} acknowledgements, none lost: {acknowledged:?}");
     assert!(
         ack_count > 500,
         "only {ack_count} acknowledgements: nothing was tested"

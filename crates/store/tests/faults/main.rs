@@ -1,4 +1,4 @@
-//! The store on disk under `kill -9`, power cuts and failing disks. The last two need root, ext4 and loop
+//! Tests the disk store under `kill -9`, power cuts and failing disks. The last two need root, ext4 and loop
 //! devices.
 #![allow(clippy::unwrap_used, missing_docs)]
 

@@ -3,7 +3,7 @@
 //! does lose writes: plain sled, and a log that is not flushed.
 //!
 //! The simulated device keeps everything that it has received, so this is the lenient case. A real disk may
-//! also lose its cache, which the flush commands of `fdatasync` prevent and plain sled does not.
+//! also lose its write cache. `fdatasync` flushes that cache, but sled's own flush does not.
 //!
 //! `QUORATE_POWER_CUTS` sets the number of rounds.
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::device::Device;
-use crate::support::workload::{Acknowledged, KINDS, run_workload, verify};
+use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
 use crate::support::{at, small};
 use crate::trials::{Test, runtime};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use quorate_store::{DiskOptions, DiskStore, Store};
 
 pub(crate) const TESTS: &[Test] = &[
     ("nothing_acknowledged_is_lost_by_a_power_cut", power_cuts),
-    ("facts_survive_when_nothing_else_is_flushed", metadata_alone),
+    ("metadata_survives_without_any_log_flush", metadata_alone),
     ("a_first_boot_survives_a_power_cut_at_any_moment", first_boots),
     ("control_plain_sled_loses_acknowledged_writes", plain_sled_loses),
     (
@@ -45,7 +45,7 @@ fn power_cuts() {
     let mut device = Device::new(256).unwrap();
     let mut acknowledged = Acknowledged::default();
     for round in 1..=rounds(12) {
-        // Small chunks rotate often, the default ones hardly ever.
+        // Small log chunk files rotate often, while those of the default size hardly ever do.
         let options = if round % 2 == 0 {
             small()
         } else {
@@ -70,8 +70,8 @@ fn power_cuts() {
             device.shut_down();
             let stopped = working.await.unwrap().unwrap_err();
             acknowledged = before_cut;
-            let last_entry = acknowledged.get(KINDS[0]).unwrap_or(0);
-            println!("round {round}: cut after entry {last_entry}, then: {stopped}");
+            let last_entry = acknowledged.get(Kind::Append).unwrap_or(0);
+            println!("round {round}: power cut after entry {last_entry}, store error: {stopped}");
             store.close().await;
         });
         device.power_on();
@@ -80,7 +80,7 @@ fn power_cuts() {
         let path = device.path().join("data");
         let store: Arc<dyn Store> = Arc::new(DiskStore::open(&path, small()).await.unwrap());
         verify(&store, &acknowledged).await.unwrap();
-        assert!(store.facts().boots > rounds(12), "every boot was counted");
+        assert!(store.facts().boots > rounds(12), "the metadata counts every boot");
         store.close().await;
     });
     for kind in KINDS {
@@ -89,8 +89,8 @@ fn power_cuts() {
             "no {kind:?} was ever acknowledged"
         );
     }
-    println!("all there: {acknowledged:?}");
-    assert!(acknowledged.get(KINDS[0]) > Some(1000), "too little was written");
+    println!("none lost: {acknowledged:?}");
+    assert!(acknowledged.get(Kind::Append) > Some(1000), "too few appends");
 }
 
 /// Writes only metadata, because log flushes would also make the file system's journal durable.
@@ -160,7 +160,7 @@ fn first_boots() {
         });
     }
     println!(
-        "{completed} of {} first openings were complete when the power went",
+        "{completed} of {} first openings were complete at the power cut",
         rounds(8)
     );
 }

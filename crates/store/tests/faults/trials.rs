@@ -1,4 +1,4 @@
-//! Runs tests that need privileges. Without them, a test is skipped with the reason, or fails if
+//! Runs tests that need privileges. Without the privileges, a test is skipped with the reason, or fails if
 //! `QUORATE_REQUIRE_PRIVILEGED=1`.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -15,11 +15,11 @@ pub(crate) type Test = (&'static str, fn());
 pub(crate) fn trials(tests: &[Test], unavailable: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &unavailable {
-        eprintln!("ignored, because they need root, ext4 and loop devices: {reason}");
+        eprintln!("ignoring the tests that need root, ext4 and loop devices: {reason}");
     }
     let trials = tests.iter().map(|&(name, test)| match &unavailable {
         Some(reason) if required => {
-            let failure = format!("required, but there is no way to run it here: {reason}");
+            let failure = format!("the test is required, but cannot run here: {reason}");
             Trial::test(name, move || Err(Failed::from(failure)))
         }
         other => Trial::test(name, move || {
@@ -36,7 +36,7 @@ fn run_with_timeout(test: fn()) {
     let (running, ended) = mpsc::channel::<()>();
     std::thread::spawn(move || {
         if ended.recv_timeout(TEST_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            eprintln!("it has not ended after {} s", TEST_TIMEOUT.as_secs());
+            eprintln!("the test has not ended after {} s", TEST_TIMEOUT.as_secs());
             std::process::exit(101);
         }
     });

@@ -1,4 +1,4 @@
-//! The behaviour that both stores share, tested on each.
+//! Tests that run on both the memory store and the disk store. `facts()` returns a store's metadata.
 
 use std::sync::{Arc, Mutex};
 
@@ -29,7 +29,7 @@ macro_rules! behaviours {
 
 behaviours! {
     a_new_store_is_empty
-    entries_are_readable_at_once_and_there_after_reopening
+    entries_are_readable_at_once_and_survive_reopening
     callbacks_come_in_the_order_of_the_calls
     older_entries_are_read_in_batches
     every_kind_of_write_survives_reopening
@@ -50,7 +50,7 @@ behaviours! {
     an_inbox_rejects_misplaced_chunks
     a_damaged_transfer_is_dropped_and_can_begin_again
     a_second_inbox_supersedes_the_first
-    boots_are_counted_and_an_identity_is_given_once
+    boots_are_counted_and_the_identity_is_set_once
     memberships_are_remembered
     stats_count_flushes
 }
@@ -65,7 +65,7 @@ async fn a_new_store_is_empty(storage: Storage) {
     assert!(store.fault().borrow().is_none());
 }
 
-async fn entries_are_readable_at_once_and_there_after_reopening(storage: Storage) {
+async fn entries_are_readable_at_once_and_survive_reopening(storage: Storage) {
     let store = storage.open().await;
     let (done, result) = callback();
     store.append(entries(1, 0..5), done);
@@ -94,11 +94,11 @@ async fn callbacks_come_in_the_order_of_the_calls(storage: Storage) {
             callback_named(format!("append {round}")),
         );
         store.save_vote(vote(round, false), callback_named(format!("vote {round}")));
-        store.truncate_after(Some(at(1, round + 7)), callback_named(format!("nothing {round}")));
+        store.truncate_after(Some(at(1, round + 7)), callback_named(format!("no-op {round}")));
         want.extend([
             format!("append {round}"),
             format!("vote {round}"),
-            format!("nothing {round}"),
+            format!("no-op {round}"),
         ]);
     }
     store.close().await;
@@ -114,7 +114,7 @@ async fn older_entries_are_read_in_batches(storage: Storage) {
     assert_eq!(read_all(&store).await, all);
     let some = store.read(3, 90, 250).await.unwrap();
     assert_eq!(some, all[3..5], "two entries of 100 bytes stay within 250");
-    assert_eq!(store.read(3, 4, 0).await.unwrap(), all[3..4], "at least one");
+    assert_eq!(store.read(3, 4, 0).await.unwrap(), all[3..4], "never zero entries");
     assert_eq!(store.read(500, 900, 10).await.unwrap(), []);
     store.close().await;
     drop(store);
@@ -188,8 +188,8 @@ async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(storage: Storage)
 
 async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Storage) {
     // A deposed leader's entries of term 5 are replaced by older ones of term 3 that a later leader still
-    // had. raft-log orders its cache by position, so it could lose track of them. With few entries, they
-    // share a chunk with the truncation; with many, they continue into the next.
+    // had. The raft-log crate orders its cache by position, so it could lose track of the replacements. A few
+    // entries share a log chunk file with the truncation record; many entries continue into the next file.
     let mut store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     for (term, count) in [(5, 5), (15, 60)] {
@@ -244,7 +244,7 @@ async fn the_commit_position_is_written_with_the_next_flush(storage: Storage) {
     assert_eq!(
         store.log_state().committed,
         Some(at(1, 3)),
-        "closing flushes it, too"
+        "closing also flushes the commit position"
     );
 }
 
@@ -294,7 +294,7 @@ async fn a_closed_store_rejects_every_call(storage: Storage) {
     ] {
         assert!(matches!(error, StoreError::Closed), "{error}");
     }
-    store.room().await;
+    store.room().await; // The wait for queue capacity must not block on a closed store.
 }
 
 async fn a_snapshot_is_read_as_it_was_written(storage: Storage) {
@@ -333,7 +333,7 @@ async fn a_newer_snapshot_does_not_disturb_open_readers(storage: Storage) {
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
     let mut read = reader.next().await.unwrap().unwrap();
     let again = write_snapshot(&store, Some(at(1, 5)), &records(1)).await.unwrap();
-    assert_eq!(store.snapshot(), Some(again), "the same position again");
+    assert_eq!(store.snapshot(), Some(again), "replaces at an equal position");
     let second = write_snapshot(&store, Some(at(1, 9)), &records(2)).await.unwrap();
     while let Some(more) = reader.next().await.unwrap() {
         read.extend(more);
@@ -518,25 +518,25 @@ fn identity(store: &dyn Store, node: u64) -> Identity {
     }
 }
 
-async fn boots_are_counted_and_an_identity_is_given_once(storage: Storage) {
+async fn boots_are_counted_and_the_identity_is_set_once(storage: Storage) {
     let mut incarnation = None;
     for boot in 1..=3 {
         let store = storage.open().await;
-        let (one, two) = (identity(&*store, 1), identity(&*store, 2));
+        let (own, other) = (identity(&*store, 1), identity(&*store, 2));
         assert_eq!(store.facts().boots, boot);
         assert_eq!(
-            *incarnation.get_or_insert(one.incarnation),
-            one.incarnation,
+            *incarnation.get_or_insert(own.incarnation),
+            own.incarnation,
             "a directory keeps its incarnation"
         );
-        assert_eq!(store.facts().identity, (boot > 1).then(|| one.clone()));
-        store.save_identity(one.clone()).await.unwrap();
-        let error = store.save_identity(two).await.unwrap_err();
+        assert_eq!(store.facts().identity, (boot > 1).then(|| own.clone()));
+        store.save_identity(own.clone()).await.unwrap();
+        let error = store.save_identity(other).await.unwrap_err();
         assert!(
             error.to_string().contains("belongs to quorate-0 (node 1 of"),
             "{error}"
         );
-        assert_eq!(store.facts().identity, Some(one));
+        assert_eq!(store.facts().identity, Some(own));
         store.close().await;
     }
 }

@@ -1,5 +1,5 @@
 //! Damaged, missing and mixed-up files. The store must either recover or fail with a clear error, and must
-//! never use damaged data or make the damage worse.
+//! never use damaged data or make the damage worse. `facts` is the store's metadata, kept in `facts.sled`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -73,12 +73,12 @@ fn flip(path: &Path, offset: u64) {
 /// Asserts that opening fails with a one-line error that contains all of `want`, and modifies nothing.
 async fn assert_open_fails(dir: &Path, want: &[&str]) {
     let before = content(dir);
-    let line = open(dir).await.map(drop).unwrap_err();
+    let message = open(dir).await.map(drop).unwrap_err();
     for part in want {
-        assert!(line.contains(part), "{part:?} is not in {line:?}");
+        assert!(message.contains(part), "{part:?} is not in {message:?}");
     }
-    assert!(!line.contains('\n'), "{line}");
-    assert!(content(dir) == before, "something was changed: {line}");
+    assert!(!message.contains('\n'), "{message}");
+    assert!(content(dir) == before, "a file was changed: {message}");
 }
 
 fn files(dir: &Path, end: &str) -> Vec<PathBuf> {
@@ -278,20 +278,20 @@ async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
 
 #[tokio::test]
 async fn directories_that_were_mixed_up_are_rejected() {
-    let (one, other) = (sample(None).await, tempfile::tempdir().unwrap());
+    let (target, other) = (sample(None).await, tempfile::tempdir().unwrap());
     let store = open(other.path()).await.unwrap();
     store.save_identity(identity(&*store, 2)).await.unwrap();
     store.close().await;
-    fs::copy(other.path().join("IDENTITY"), one.path().join("IDENTITY")).unwrap();
+    fs::copy(other.path().join("IDENTITY"), target.path().join("IDENTITY")).unwrap();
     assert_open_fails(
-        one.path(),
+        target.path(),
         &["mixes two data directories", "(node 2 of", "(node 1 of"],
     )
     .await;
 }
 
 #[tokio::test]
-async fn a_sled_that_does_not_open_is_rebuilt_from_its_copies() {
+async fn a_damaged_metadata_database_is_rebuilt_from_the_other_files() {
     let dir = sample(Some(9)).await;
     let metadata = dir.path().join("facts.sled");
     fs::write(metadata.join("conf"), b"not a configuration").unwrap();
@@ -361,7 +361,7 @@ async fn interrupted_first_opening_is_repeated() {
         let dir = dir.path().join(name);
         fs::create_dir_all(dir.join("log")).unwrap();
         fs::write(dir.join("log/r-00_000_000_000_000_000_000.wal"), chunk).unwrap();
-        let store = open(&dir).await.unwrap_or_else(|line| panic!("{name}: {line}"));
+        let store = open(&dir).await.unwrap_or_else(|message| panic!("{name}: {message}"));
         append(&store, entries(1, 0..3)).await.unwrap();
         store.close().await;
         assert_eq!(
@@ -376,13 +376,13 @@ async fn interrupted_first_opening_is_repeated() {
 async fn two_stores_never_share_a_directory() {
     let dir = sample(None).await;
     let store = open(dir.path()).await.unwrap();
-    let line = open(dir.path()).await.map(drop).unwrap_err();
+    let message = open(dir.path()).await.map(drop).unwrap_err();
     let want = format!("is in use by process {}", std::process::id());
-    assert!(line.contains(&want), "{line}");
+    assert!(message.contains(&want), "{message}");
     append(&store, entries(1, 40..41)).await.unwrap();
     drop(store);
     assert!(
         open(dir.path()).await.is_ok(),
-        "dropping it frees the directory, too"
+        "dropping the store also unlocks the directory"
     );
 }

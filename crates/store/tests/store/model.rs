@@ -36,8 +36,7 @@ enum Step {
         beyond: u64,
         older_term: bool,
     },
-    /// Wait until everything is durable.
-    Settle,
+    WaitUntilDurable,
     Reopen,
     Crash {
         in_flight: bool,
@@ -53,7 +52,7 @@ fn steps(with_crashes: bool) -> impl Strategy<Value = Vec<Step>> {
         3 => (0..5_u64).prop_map(|back| Step::Commit { back }),
         1 => Just(Step::Purge),
         1 => (1..9_u64, any::<bool>()).prop_map(|(beyond, older_term)| Step::Install { beyond, older_term }),
-        2 => Just(Step::Settle),
+        2 => Just(Step::WaitUntilDurable),
         1 => Just(Step::Reopen),
         crashes => any::<bool>().prop_map(|in_flight| Step::Crash { in_flight }),
     ];
@@ -85,10 +84,10 @@ impl Model {
 
     /// The position `back` entries before the end, but not before the committed or purged position.
     fn before_end(&self, back: u64) -> Option<Position> {
-        let floor = self.state.committed.max(self.state.purged);
+        let earliest = self.state.committed.max(self.state.purged);
         let keep = self.entries.len().saturating_sub(usize::try_from(back).unwrap());
         let position = keep.checked_sub(1).map(|last| self.entries[last].position);
-        position.or(self.state.purged).max(floor)
+        position.or(self.state.purged).max(earliest)
     }
 }
 
@@ -144,7 +143,7 @@ impl Run {
         self.store.snapshot().and_then(|snapshot| snapshot.id.last)
     }
 
-    async fn found(&self) -> Model {
+    async fn read_state(&self) -> Model {
         Model {
             state: self.store.log_state(),
             entries: read_all(&self.store).await,
@@ -218,15 +217,15 @@ impl Run {
                 self.term += 1;
                 self.call(model, |store, done| store.purge_upto(upto, done));
             }
-            Step::Settle => {
+            Step::WaitUntilDurable => {
                 self.wait_until_durable().await;
-                assert_eq!(self.found().await, self.model());
+                assert_eq!(self.read_state().await, self.model());
             }
             Step::Reopen => {
                 self.store.close().await;
                 assert_eq!(self.acknowledged.load(Ordering::SeqCst) + 1, self.history.len());
                 self.store = self.storage.open().await;
-                let found = self.found().await;
+                let found = self.read_state().await;
                 assert_eq!(found, self.model());
                 self.restart(found);
             }
@@ -245,7 +244,7 @@ impl Run {
         }
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
         self.store = self.storage.open().await;
-        let found = self.found().await;
+        let found = self.read_state().await;
         // The recovered commit position may be older, so it is compared separately.
         let matches_found = |model: &Model| {
             let committed = found.state.committed;
@@ -285,16 +284,16 @@ fn run(storage: Storage, steps: Vec<Step>, paused: bool) {
 /// Runs `cases` cases, unless `PROPTEST_CASES` overrides that. Failures print their steps and are not saved
 /// to files.
 fn config(cases: u32) -> ProptestConfig {
-    let set = ProptestConfig::default();
+    let defaults = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() {
-        set.cases
+        defaults.cases
     } else {
         cases
     };
     ProptestConfig {
         cases,
         failure_persistence: None,
-        ..set
+        ..defaults
     }
 }
 

@@ -1,4 +1,4 @@
-//! Fault injection on the simulated disk.
+//! Tests of fault injection on the simulated disk. `facts()` returns a store's metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,13 +28,13 @@ async fn crash_loses_unacknowledged_writes() {
     let error = append(&store, entries(1, 9..10)).await.unwrap_err();
     assert!(matches!(error, StoreError::Closed), "the old store is dead");
 
-    let again = storage(&disk).open().await;
-    assert_eq!(read_all(&again).await, entries(1, 0..3));
-    assert_eq!(again.log_state().vote, Some(vote(1, false)));
-    assert_eq!(again.log_state().committed, None);
-    assert_eq!(again.facts().boots, 2);
+    let reopened = storage(&disk).open().await;
+    assert_eq!(read_all(&reopened).await, entries(1, 0..3));
+    assert_eq!(reopened.log_state().vote, Some(vote(1, false)));
+    assert_eq!(reopened.log_state().committed, None);
+    assert_eq!(reopened.facts().boots, 2);
     drop(store);
-    append(&again, entries(1, 3..4)).await.unwrap();
+    append(&reopened, entries(1, 3..4)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +66,7 @@ async fn crash_loses_partial_snapshots_and_unsaved_metadata() {
     assert_eq!(
         read_snapshot(&store).await.unwrap().1,
         records(500),
-        "the complete one stays"
+        "the complete snapshot survives"
     );
     assert!(store.facts().memberships.is_empty());
 }
@@ -117,7 +117,7 @@ async fn stalled_disk_applies_backpressure() {
     }
     assert_eq!(index, 64, "64 MiB are queued");
     disk.stall(false);
-    store.room().await;
+    store.room().await; // `room` waits until the write queue has capacity.
     append(&store, vec![crate::support::entry(1, index)])
         .await
         .unwrap();
@@ -151,7 +151,7 @@ async fn failing_or_full_disk_stops_the_store() {
         disk.limit_bytes(None);
         assert!(
             save_vote(&store, vote(1, false)).await.is_err(),
-            "{name}: nothing is retried"
+            "{name}: writes after the fault fail too"
         );
         store.close().await;
         drop(store);

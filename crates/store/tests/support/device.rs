@@ -80,10 +80,10 @@ impl Device {
         self.dir.path().join("image")
     }
 
-    pub fn mount(&mut self, how: &str) -> Result<(), String> {
+    pub fn mount(&mut self, mode: &str) -> Result<(), String> {
         // Only explicit flushes reach the disk: the journal's timer and the kernel's writeback are too slow
         // to matter.
-        let options = format!("loop,{how},commit=300");
+        let options = format!("loop,{mode},commit=300");
         command(
             "mount",
             &["-t", "ext4", "-o", &options],
@@ -100,12 +100,12 @@ impl Device {
             Err(error) if error.contains("target is busy") => None,
             outcome => Some(outcome),
         };
-        poll(unmounted).ok_or_else(|| "the file system is used by somebody else".to_owned())??;
+        poll(unmounted).ok_or_else(|| "the file system is used by another process".to_owned())??;
         // The loop device is released a little later. Until then the file system may still exist, and a new
         // mount would reuse it.
-        let left = || Command::new("losetup").arg("-j").arg(self.image()).output();
-        let gone = || left().is_ok_and(|output| output.status.success() && output.stdout.is_empty());
-        poll(|| gone().then_some(())).ok_or_else(|| "the loop device is held by somebody else".to_owned())
+        let losetup = || Command::new("losetup").arg("-j").arg(self.image()).output();
+        let gone = || losetup().is_ok_and(|output| output.status.success() && output.stdout.is_empty());
+        poll(|| gone().then_some(())).ok_or_else(|| "the loop device is still attached".to_owned())
     }
 
     /// From now on every write and flush fails, and what the device has not received is lost: the journal is
@@ -114,7 +114,7 @@ impl Device {
         const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
         let no_log_flush: u32 = 2;
         let directory = File::open(self.path()).unwrap();
-        #[expect(unsafe_code, reason = "there is no other way to ask for it")]
+        #[expect(unsafe_code, reason = "only an ioctl can shut down ext4")]
         // SAFETY: the descriptor is open for the call, and the argument is the u32 that this request reads.
         let result =
             unsafe { libc::ioctl(directory.as_raw_fd(), EXT4_IOC_SHUTDOWN, &raw const no_log_flush) };

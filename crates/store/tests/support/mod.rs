@@ -41,7 +41,7 @@ impl Storage {
     }
 }
 
-/// Chunks and a tail small enough that tests exercise chunk rotation and reads from disk.
+/// Log chunk files and an in-memory tail so small that tests exercise chunk rotation and reads from disk.
 pub fn small() -> DiskOptions {
     DiskOptions {
         chunk_bytes: 4096,
@@ -96,7 +96,7 @@ pub fn callback() -> (Done, oneshot::Receiver<Result<(), StoreError>>) {
 
 /// Appends entries and waits until they are durable. The next three helpers do the same for other writes.
 pub async fn append(store: &Arc<dyn Store>, entries: Vec<Entry>) -> Result<(), StoreError> {
-    store.room().await;
+    store.room().await; // Wait for capacity in the write queue.
     let (done, result) = callback();
     store.append(entries, done);
     result.await.expect("the callback is called")

@@ -17,9 +17,9 @@ pub enum Kind {
     Append,
     /// The term.
     Vote,
-    /// The index of the last entry that it covers.
+    /// The index of the last entry that the snapshot covers.
     Snapshot,
-    /// Index of its entry.
+    /// The index of the membership entry.
     Membership,
 }
 
@@ -99,7 +99,7 @@ pub async fn run_workload(
             store.purge_upto(at(1, next.saturating_sub(30)), ignore);
         }
     }
-    unreachable!("the rounds have no end")
+    unreachable!("the loop ends only with an error")
 }
 
 fn size(index: u64) -> usize {
@@ -117,7 +117,7 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
             Ok(())
         } else {
             Err(format!(
-                "{kind:?}: found {found:?} of {:?}",
+                "{kind:?}: found {found:?}, acknowledged {:?}",
                 acknowledged.get(kind)
             ))
         }
@@ -152,7 +152,7 @@ pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Resu
     if state.purged > covers || state.committed > state.last {
         return Err(format!("{state:?} with a snapshot up to {covers:?}"));
     }
-    let memberships = store.facts().memberships;
+    let memberships = store.facts().memberships; // `facts` returns the directory's metadata.
     at_least(
         Kind::Membership,
         memberships.last().map(|record| record.position.index.0),

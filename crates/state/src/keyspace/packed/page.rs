@@ -23,9 +23,9 @@ pub(crate) struct Page {
     body: Arc<[u8]>,
 }
 
-/// The first bytes of a page's first key, padded with zeros. Most pages differ in these, so a search need not
-/// fetch the other pages from memory. Without this, fetching and comparing keys took about 28% of a replica's
-/// time while loading a million segments.
+/// The first bytes of a page's first key, padded with zeros. These bytes decide most comparisons, so a search
+/// need not load the bodies of the pages that it skips. Without this, fetching and comparing keys took about
+/// 28% of a replica's time while loading a million segments.
 type Head = [u64; 3];
 
 /// A key to search for among the pages.
@@ -82,7 +82,7 @@ impl<'a> EncodedRow<'a> {
 }
 
 /// The length of the common prefix of the keys. `rows` must be sorted.
-pub(crate) fn shared(rows: &[EncodedRow<'_>]) -> usize {
+pub(crate) fn shared_prefix_len(rows: &[EncodedRow<'_>]) -> usize {
     match rows {
         [] => 0,
         [only] => only.key_length(),
@@ -90,7 +90,6 @@ pub(crate) fn shared(rows: &[EncodedRow<'_>]) -> usize {
     }
 }
 
-/// The length of the common prefix of two keys.
 fn common_prefix_len(one: SplitKey<'_>, other: SplitKey<'_>) -> usize {
     let pairs = one.into_iter().flatten().zip(other.into_iter().flatten());
     pairs.take_while(|(one, other)| one == other).count()
@@ -98,7 +97,7 @@ fn common_prefix_len(one: SplitKey<'_>, other: SplitKey<'_>) -> usize {
 
 /// The size of a page that holds these rows, in bytes.
 pub(crate) fn size(rows: &[EncodedRow<'_>]) -> usize {
-    let shared = shared(rows);
+    let shared = shared_prefix_len(rows);
     let each = rows.iter().map(|row| row.size(shared));
     varint_len(shared as u64) + shared + each.sum::<usize>() + OFFSET_BYTES
 }
@@ -106,7 +105,7 @@ pub(crate) fn size(rows: &[EncodedRow<'_>]) -> usize {
 impl Page {
     /// There must be at least one row. If there are more, they must fit the page size limit.
     pub(crate) fn new(rows: &[EncodedRow<'_>]) -> Self {
-        let shared = shared(rows);
+        let shared = shared_prefix_len(rows);
         let mut bytes = Vec::with_capacity(size(rows));
         write(&mut bytes, shared as u64);
         if let Some(first) = rows.first() {
@@ -120,10 +119,10 @@ impl Page {
         }
         bytes.extend_from_slice(&offsets);
         write_offset(&mut bytes, rows.len());
-        Self::of(bytes)
+        Self::from_body(bytes)
     }
 
-    fn of(bytes: Vec<u8>) -> Self {
+    fn from_body(bytes: Vec<u8>) -> Self {
         let mut page = Self {
             head: Head::default(),
             body: Arc::from(bytes),
@@ -138,7 +137,7 @@ impl Page {
         let (shared, area) = self.areas();
         let next = at + usize::from(replaced);
         if new.is_some_and(|new| !new.begins_with(shared)) {
-            let mut rows = self.all();
+            let mut rows = self.encoded_rows();
             rows.splice(at..next, new);
             return Self::new(&rows);
         }
@@ -161,10 +160,9 @@ impl Page {
             write_offset(&mut bytes, start(area, row) - to + from + added);
         }
         write_offset(&mut bytes, at + usize::from(new.is_some()) + rows - next);
-        Self::of(bytes)
+        Self::from_body(bytes)
     }
 
-    /// The size of the page, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.body.len()
     }
@@ -192,11 +190,11 @@ impl Page {
 
     /// The row at `at`, and its key.
     pub(crate) fn entry(&self, at: usize) -> (SplitKey<'_>, RowRef<'_>) {
-        let EncodedRow { key, rest } = self.loose(at);
+        let EncodedRow { key, rest } = self.encoded_row(at);
         (key, decode(rest))
     }
 
-    fn loose(&self, at: usize) -> EncodedRow<'_> {
+    fn encoded_row(&self, at: usize) -> EncodedRow<'_> {
         let (shared, area) = self.areas();
         let (key, rest) = split_key(&area[start(area, at)..start(area, at + 1)]);
         EncodedRow {
@@ -206,7 +204,7 @@ impl Page {
     }
 
     fn key(&self, at: usize) -> SplitKey<'_> {
-        self.loose(at).key
+        self.encoded_row(at).key
     }
 
     /// Copies the row at `at`, so that it does not keep the page alive.
@@ -216,13 +214,13 @@ impl Page {
     }
 
     /// The page's memory, for values that share it.
-    pub(crate) fn shared(&self) -> Bytes {
+    pub(crate) fn shared_body(&self) -> Bytes {
         Bytes::from_owner(Arc::clone(&self.body))
     }
 
     /// A weak reference, to test whether the page is still in memory.
     #[cfg(test)]
-    pub(crate) fn watched(&self) -> std::sync::Weak<[u8]> {
+    pub(crate) fn downgrade(&self) -> std::sync::Weak<[u8]> {
         Arc::downgrade(&self.body)
     }
 
@@ -245,9 +243,8 @@ impl Page {
         Err(from)
     }
 
-    /// All rows, for building another page.
-    pub(crate) fn all(&self) -> Vec<EncodedRow<'_>> {
-        (0..self.len()).map(|at| self.loose(at)).collect()
+    pub(crate) fn encoded_rows(&self) -> Vec<EncodedRow<'_>> {
+        (0..self.len()).map(|at| self.encoded_row(at)).collect()
     }
 }
 
@@ -318,7 +315,6 @@ fn write(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// The encoded length of a varint.
 fn varint_len(number: u64) -> usize {
     number.checked_ilog2().unwrap_or(0) as usize / 7 + 1
 }
@@ -348,7 +344,6 @@ fn head([first, second]: SplitKey<'_>) -> Head {
     words.map(u64::from_be_bytes)
 }
 
-/// Joins the two parts of a key.
 pub(crate) fn join_key([first, second]: SplitKey<'_>) -> ScannedKey {
     let mut key = ScannedKey::from_slice(first);
     key.extend_from_slice(second);

@@ -30,15 +30,15 @@ fn put(packed: &mut Packed, key: &Bytes, row: &Row) -> Option<Arc<Row>> {
 fn packed_rows_round_trip() {
     let long = vec![7; 100_000];
     let cases: [(&str, &[u8], Row); 5] = [
-        ("nothing", b"", row(b"", 0, 0, 0)),
-        ("small", b"key", row(b"value", 2, 3, 1)),
-        ("numbers of two bytes", b"k", row(b"v", 127, 255, 128)),
+        ("empty key and value", b"", row(b"", 0, 0, 0)),
+        ("short key and value", b"key", row(b"value", 2, 3, 1)),
+        ("two-byte varints", b"k", row(b"v", 127, 255, 128)),
         (
             "the largest numbers",
             b"k",
             row(b"v", u64::MAX, u64::MAX, u64::MAX),
         ),
-        ("long", &long, row(&long, 1, u64::MAX, 9)),
+        ("long key and value", &long, row(&long, 1, u64::MAX, 9)),
     ];
     for (name, key, row) in cases {
         let key = Bytes::copy_from_slice(key);
@@ -133,7 +133,7 @@ proptest! {
     }
 }
 
-/// Includes keys whose heads are equal.
+/// Includes keys that are equal in the 24 zero-padded bytes that pages compare first.
 #[test]
 fn pages_are_ordered_by_their_first_keys() {
     let long = [7; 30];
@@ -188,7 +188,7 @@ fn pages_are_well_filled_whatever_the_order() {
         ("descending", |n| (ROWS - n, n.into()), 0.45),
         ("random", |n| (n.wrapping_mul(2_654_435_761), n.into()), 0.6),
         (
-            "hundreds in their order, each before those that came earlier",
+            "ascending batches of 100 keys, with the batches in descending order",
             |n| (ROWS - n / 100 * 100 + n % 100, u64::from(n / 100)),
             0.6,
         ),
@@ -244,7 +244,7 @@ fn drained_pages_are_freed() {
         );
     }
     let all: Vec<_> = packed.owned(Bound::Unbounded).collect();
-    let pages: Vec<_> = packed.pages.iter().map(Page::watched).collect();
+    let pages: Vec<_> = packed.pages.iter().map(Page::downgrade).collect();
     let kept = || pages.iter().filter(|page| page.strong_count() > 0).count();
     let (half, mut drained) = (all.len() / 2, packed.drain());
     let first: Vec<_> = drained.by_ref().take(half).collect();
