@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // A link to the top of the repository. `cargo package` replaces it with the files.
+    // `proto` is a symlink into the repository's root. `cargo package` replaces it with the files.
     let protos = PathBuf::from("proto");
     println!(
         "cargo::rerun-if-changed={}",

@@ -54,7 +54,7 @@ pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::handle::{Replica, Stale};
 pub use replica::reports::NoReport;
 pub use replica::status::{PeerStatus, Readiness, Status};
-pub use requests::forward::request_ids::{OpenRequest, RequestIds};
+pub use requests::forward::request_ids::{IssuedId, RequestIds};
 pub use services::leases::fenced::fenced_lease_id;
 pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};
 pub use services::leases::sessions::{Grant, Sessions};

@@ -5,8 +5,8 @@
 //! the new, and a crash leaves one or the other in place.
 //!
 //! The cluster gets a new id, so the old members can neither vote in it nor send it entries. The directory
-//! keeps its incarnation: a new member replays the log from the first entry, and would reject the same node
-//! with another incarnation.
+//! keeps its incarnation (its random id): a new member replays the log from the first entry, and would reject
+//! the same node with another incarnation.
 //!
 //! To Raft, this is a membership change by the leader of a later term. It is committed without the other
 //! members, which is safe only because the operator has decided that they are gone.
@@ -164,7 +164,7 @@ impl Recovery {
         let store = new.open().await?;
         let written = async {
             durable(|done| store.save_vote(vote, done)).await?;
-            // In case the directory is recovered again before a replica has run on it.
+            // Save the membership too, in case the directory is recovered again before a replica runs.
             store
                 .save_membership(entry.position, entry.payload.clone())
                 .await?;
@@ -178,7 +178,7 @@ impl Recovery {
                         ..start
                     },
                     kind: EntryKind::Command,
-                    // Log time never goes back, so 0 leaves it as it is.
+                    // Timestamp 0 does not change the state machine's clock, which never goes back.
                     payload: command.encode(0, None),
                 });
             let entries = std::iter::once(entry).chain(commands).collect();
@@ -304,7 +304,7 @@ mod tests {
             client_address: "new:3".to_owned(),
         };
         let cases = [
-            ("as it was", None, Some(known("old:1")), Some("old:1")),
+            ("not listed", None, Some(known("old:1")), Some("old:1")),
             ("moved", Some(&listed), Some(known("old:1")), Some("new:1")),
             ("listed only", Some(&listed), None, Some("new:1")),
             ("unknown", None, None, None),
@@ -414,7 +414,7 @@ mod tests {
         );
         assert_eq!(
             recovered.member.incarnation, incarnation,
-            "as in the log's first entries"
+            "the member keeps its incarnation"
         );
         let entries = store.read(0, 9, 1 << 20).await.unwrap();
         assert_eq!(entries.len(), 4);
@@ -442,27 +442,27 @@ mod tests {
     async fn a_failed_recovery_reports_why_and_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let path_of = |name: &str| dir.path().join(name);
-        let line = |path: &Path, name: &str| {
+        let open_error = |path: &Path, name: &str| {
             let opened = Recovery::open(path, &MemberName::new(name).unwrap());
             quorate_types::chain(&opened.expect_err("refused"))
         };
-        assert!(line(&path_of("none"), "b").contains("holds no replica data"));
-        assert!(!path_of("none").exists(), "nothing is made");
+        assert!(open_error(&path_of("none"), "b").contains("holds no replica data"));
+        assert!(!path_of("none").exists(), "no directory is created");
         std::fs::create_dir(path_of("empty")).unwrap();
-        assert!(line(&path_of("empty"), "b").contains("holds no replica data"));
+        assert!(open_error(&path_of("empty"), "b").contains("holds no replica data"));
         assert_eq!(std::fs::read_dir(path_of("empty")).unwrap().count(), 0);
         std::fs::write(path_of("file"), b"mine").unwrap();
-        assert!(line(&path_of("file"), "b").contains("is not a directory"));
+        assert!(open_error(&path_of("file"), "b").contains("is not a directory"));
 
         let fresh = DiskStore::open(&path_of("fresh"), DiskOptions::default())
             .await
             .unwrap();
-        assert!(line(&path_of("fresh"), "b").contains("is in use by process"));
+        assert!(open_error(&path_of("fresh"), "b").contains("is in use by process"));
         fresh.close().await;
-        assert!(line(&path_of("fresh"), "b").contains("holds no log entries"));
+        assert!(open_error(&path_of("fresh"), "b").contains("holds no log entries"));
 
         survivor(&path_of("b")).await;
-        assert!(line(&path_of("b"), "a").contains("is the directory of replica b, not of a"));
+        assert!(open_error(&path_of("b"), "a").contains("is the directory of replica b, not of a"));
         let log = std::fs::read_dir(path_of("b").join("log"))
             .unwrap()
             .next()
@@ -471,7 +471,7 @@ mod tests {
         let mut bytes = std::fs::read(log.path()).unwrap();
         bytes[100] ^= 1;
         std::fs::write(log.path(), &bytes).unwrap();
-        let damaged = line(&path_of("b"), "b");
+        let damaged = open_error(&path_of("b"), "b");
         assert!(
             damaged.contains("nothing was changed") && damaged.contains("the log is damaged"),
             "{damaged}"

@@ -1,4 +1,4 @@
-//! Reads and verifies a backup. That builds the whole state, so a backup that passes can be restored.
+//! Reads and verifies a backup. Verifying builds the whole state, so a verified backup can be restored.
 
 use std::fs;
 use std::path::Path;
@@ -52,18 +52,18 @@ pub struct BackupContents {
 }
 
 /// Reads and verifies a whole backup. Blocks the calling thread, and needs as much memory as the state. Fails
-/// with [`BackupError`] if the file cannot be restored. Its chain of causes fits on one line.
+/// with [`BackupError`] if the file cannot be restored. The error's causes fit on one line.
 pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
     read(path).map(|(contents, _)| contents)
 }
 
 pub(super) fn read(path: &Path) -> Result<(BackupContents, Image), BackupError> {
     let (header, mut file) = open(path)?;
-    let cause = |cause| BackupError::Records {
+    let invalid_records = |cause| BackupError::Records {
         path: path.to_owned(),
         cause,
     };
-    let image = Machine::restore(file.by_ref()).map_err(cause)?.image();
+    let image = Machine::restore(file.by_ref()).map_err(invalid_records)?.image();
     let no_backup = |what| BackupError::NoBackup {
         path: path.to_owned(),
         what,

@@ -1,7 +1,8 @@
 //! Derives the ids of a restored cluster from the backup, the member list and the token.
 //!
 //! The replicas are restored separately, so nothing here is random. The same inputs, with the members in any
-//! order, give the same cluster id, node ids and incarnations. Different inputs give a different cluster.
+//! order, give the same cluster id, node ids and incarnations (the ids of data directories). Different inputs
+//! give a different cluster.
 
 use std::collections::BTreeMap;
 
@@ -18,30 +19,30 @@ pub(super) struct Plan {
     pub(super) members: BTreeMap<NodeId, Member>,
 }
 
-/// Plans a cluster of `listed`, in the order of names.
+/// Plans a cluster of the `listed` replicas, which must be sorted by name.
 pub(super) fn plan(backup: &BackupContents, listed: &[MemberConfig], token: &str) -> Plan {
-    let mut hash = Hash::of("a restored cluster");
-    hash.part(&backup.cluster.to_bytes())
-        .part(&backup.digest.to_be_bytes())
-        .part(&backup.crc.to_be_bytes())
-        .part(token.as_bytes());
-    for one in listed {
-        hash.part(one.name.as_str().as_bytes())
-            .part(one.peer_address.as_bytes())
-            .part(one.liveness_address.as_bytes())
-            .part(one.client_address.as_bytes());
+    let mut hash = Hash::new("a restored cluster");
+    hash.field(&backup.cluster.to_bytes())
+        .field(&backup.digest.to_be_bytes())
+        .field(&backup.crc.to_be_bytes())
+        .field(token.as_bytes());
+    for config in listed {
+        hash.field(config.name.as_str().as_bytes())
+            .field(config.peer_address.as_bytes())
+            .field(config.liveness_address.as_bytes())
+            .field(config.client_address.as_bytes());
     }
     let cluster = ClusterId(hash.0.digest128());
-    let member = |(node, one): (u64, &MemberConfig)| {
-        let mut hash = Hash::of("a restored directory");
-        hash.part(&cluster.to_bytes()).part(&node.to_be_bytes());
+    let member = |(node, config): (u64, &MemberConfig)| {
+        let mut hash = Hash::new("a restored directory");
+        hash.field(&cluster.to_bytes()).field(&node.to_be_bytes());
         let member = Member {
             node: NodeId(node),
-            name: one.name.clone(),
+            name: config.name.clone(),
             incarnation: Incarnation(hash.0.digest128()),
-            peer_address: one.peer_address.clone(),
-            liveness_address: one.liveness_address.clone(),
-            client_address: one.client_address.clone(),
+            peer_address: config.peer_address.clone(),
+            liveness_address: config.liveness_address.clone(),
+            client_address: config.client_address.clone(),
         };
         (NodeId(node), member)
     };
@@ -51,17 +52,17 @@ pub(super) fn plan(backup: &BackupContents, listed: &[MemberConfig], token: &str
     }
 }
 
-/// Hashes each part after its length, so that different lists of parts give different input.
+/// Hashes each field after its length, so that different lists of fields give different input.
 struct Hash(Xxh3);
 
 impl Hash {
-    fn of(what: &str) -> Self {
+    fn new(domain: &str) -> Self {
         let mut hash = Self(Xxh3::new());
-        hash.part(what.as_bytes());
+        hash.field(domain.as_bytes());
         hash
     }
 
-    fn part(&mut self, bytes: &[u8]) -> &mut Self {
+    fn field(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.update(&(bytes.len() as u64).to_le_bytes());
         self.0.update(bytes);
         self
@@ -100,13 +101,13 @@ mod tests {
     }
 
     fn listed(names: &[&str]) -> Vec<MemberConfig> {
-        let one = |name: &&str| MemberConfig {
+        let config = |name: &&str| MemberConfig {
             name: MemberName::new(*name).expect("a good name"),
             peer_address: format!("{name}:1"),
             liveness_address: format!("{name}:2"),
             client_address: format!("{name}:3"),
         };
-        names.iter().map(one).collect()
+        names.iter().map(config).collect()
     }
 
     #[test]
@@ -114,7 +115,7 @@ mod tests {
         // Replicas of one cluster may be restored by different releases.
         let plan = plan(&backup(), &listed(&["a", "b", "c"]), "");
         let incarnations: BTreeSet<_> = plan.members.values().map(|member| member.incarnation).collect();
-        assert_eq!(incarnations.len(), 3, "all differ");
+        assert_eq!(incarnations.len(), 3, "all incarnations differ");
         assert_eq!(plan.cluster.to_string(), "2f9449c094f52b536c45849e7535a7eb");
         assert_eq!(
             plan.members[&NodeId(2)].incarnation.to_string(),
@@ -128,25 +129,25 @@ mod tests {
         let three = || listed(&["a", "b", "c"]);
         let mut moved = three();
         moved[1].client_address = "x:3".to_owned();
-        let other = |change: fn(&mut BackupContents)| {
+        let changed = |change: fn(&mut BackupContents)| {
             let mut backup = backup();
             change(&mut backup);
             backup
         };
         let cases = [
-            ("the same", backup(), three(), ""),
+            ("the base case", backup(), three(), ""),
             ("a token", backup(), three(), "t"),
-            ("an address", backup(), moved, ""),
-            ("a name", backup(), listed(&["a", "b", "d"]), ""),
-            ("fewer", backup(), listed(&["a"]), ""),
+            ("another address", backup(), moved, ""),
+            ("another name", backup(), listed(&["a", "b", "d"]), ""),
+            ("fewer members", backup(), listed(&["a"]), ""),
             (
                 "another cluster",
-                other(|of| of.cluster = ClusterId(2)),
+                changed(|b| b.cluster = ClusterId(2)),
                 three(),
                 "",
             ),
-            ("another state", other(|of| of.digest = 7), three(), ""),
-            ("another file", other(|of| of.crc = 7), three(), ""),
+            ("another state", changed(|b| b.digest = 7), three(), ""),
+            ("another file", changed(|b| b.crc = 7), three(), ""),
         ];
         let clusters: BTreeSet<_> = cases
             .iter()

@@ -1,8 +1,8 @@
 //! Creates a new cluster from a backup, one replica's data directory at a time.
 //!
-//! The directory appears whole or not at all. It looks like that of a replica that was sent a snapshot and
-//! restarted: the log starts after the backup's last entry, and the members are those of the list. Index and
-//! term continue from the backup's, because the state digest covers the index.
+//! The directory is created atomically. It looks as if its replica had received a snapshot and restarted: the
+//! log starts after the backup's last entry, and the members are those of the list. Index and term continue
+//! from the backup's, because the state digest covers the index.
 //!
 //! A restore does not contact the other replicas, so it cannot know whether this directory was restored
 //! before. A directory that was lost after its cluster ran must not be restored again with the same list and
@@ -71,9 +71,9 @@ impl LoadedBackup {
         };
         let new = NewDirectory::begin(data_dir, &identity)?;
         let store = new.open().await?;
-        let filled = fill(&store, self.image(), self.contents().last, &plan).await;
+        let written = populate(&store, self.image(), self.contents().last, &plan).await;
         store.close().await;
-        filled?;
+        written?;
         new.finish()?;
         Ok(Restored {
             cluster: plan.cluster,
@@ -89,7 +89,7 @@ fn checked(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<MemberConfi
     Ok(config.checked()?.listed)
 }
 
-async fn fill(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> Result<(), BackupError> {
+async fn populate(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> Result<(), BackupError> {
     let membership = Membership::of_voters(plan.members.values().cloned());
     let meta = SnapshotMeta {
         last: Some(last),

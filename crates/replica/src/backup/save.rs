@@ -23,12 +23,12 @@ pub struct Backup {
     pub cluster: ClusterId,
     /// The state that the backup contains.
     pub image: Image,
-    first: Bytes,
+    header_record: Bytes,
     meta: SnapshotMeta,
     records: Box<dyn Iterator<Item = Bytes> + Send>,
-    /// `None` after the end was written.
+    /// `None` after the end of the file was encoded.
     encoder: Option<SnapshotEncoder>,
-    /// Encoded and not yet handed out.
+    /// Bytes that are encoded but not yet returned.
     encoded: Vec<u8>,
 }
 
@@ -65,7 +65,7 @@ fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
 impl Backup {
     /// Starts a backup of `image`. `None` if a snapshot has replaced the image's log entry meanwhile: take a
     /// newer image.
-    pub(crate) async fn of(
+    pub(crate) async fn from_image(
         image: Image,
         cluster: ClusterId,
         release: &str,
@@ -81,20 +81,20 @@ impl Backup {
             cluster_id: Bytes::copy_from_slice(&cluster.to_bytes()),
             release: release.to_owned(),
         };
-        let first = envelope::seal(&SnapshotRecord {
+        let header_record = envelope::seal(&SnapshotRecord {
             record: Some(Record::Backup(header)),
         });
-        Self::begin(cluster, first, meta, image)
+        Self::begin(cluster, header_record, meta, image)
     }
 
-    fn begin(cluster: ClusterId, first: Bytes, meta: SnapshotMeta, image: Image) -> Self {
+    fn begin(cluster: ClusterId, header_record: Bytes, meta: SnapshotMeta, image: Image) -> Self {
         let mut encoded = Vec::new();
         let encoder = SnapshotEncoder::new(meta.clone(), &mut encoded);
         Self {
             cluster,
-            records: Box::new(std::iter::once(first.clone()).chain(image.snapshot_records())),
+            records: Box::new(std::iter::once(header_record.clone()).chain(image.snapshot_records())),
             image,
-            first,
+            header_record,
             meta,
             encoder: Some(encoder),
             encoded,
@@ -103,8 +103,8 @@ impl Backup {
 
     /// Returns the same backup from its beginning.
     pub(super) fn restarted(&self) -> Self {
-        let (first, meta) = (self.first.clone(), self.meta.clone());
-        Self::begin(self.cluster, first, meta, self.image.clone())
+        let (header_record, meta) = (self.header_record.clone(), self.meta.clone());
+        Self::begin(self.cluster, header_record, meta, self.image.clone())
     }
 }
 
@@ -119,7 +119,7 @@ impl Iterator for Backup {
                 Some(record) => {
                     encoder
                         .push(&record, &mut self.encoded)
-                        .expect("a row, and so a record, is far smaller than a record may be");
+                        .expect("a stored row is far below the size limit of a snapshot record");
                     self.encoder = Some(encoder);
                 }
                 // No digest here, because the last record holds the state's full digest.

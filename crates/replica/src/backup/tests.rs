@@ -1,3 +1,5 @@
+//! Tests of saving, inspecting and restoring backups.
+
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -46,8 +48,7 @@ fn backup() -> Vec<u8> {
     backup.flatten().collect()
 }
 
-/// A file with these records.
-fn framed(meta: SnapshotMeta, records: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
+fn file_of(meta: SnapshotMeta, records: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut encoder = SnapshotEncoder::new(meta, &mut out);
     for record in records {
@@ -57,7 +58,8 @@ fn framed(meta: SnapshotMeta, records: impl IntoIterator<Item = Bytes>) -> Vec<u
     out
 }
 
-fn first(cluster_id: &[u8]) -> Bytes {
+/// The backup header record, which comes first in a backup.
+fn head(cluster_id: &[u8]) -> Bytes {
     let header = BackupHeader {
         cluster_id: Bytes::copy_from_slice(cluster_id),
         release: String::new(),
@@ -75,13 +77,13 @@ fn inspected(bytes: &[u8]) -> Result<BackupContents, String> {
 }
 
 fn listed(names: &[&str]) -> Vec<MemberConfig> {
-    let one = |name: &&str| MemberConfig {
+    let config = |name: &&str| MemberConfig {
         name: MemberName::new(*name).unwrap(),
         peer_address: format!("{name}:1"),
         liveness_address: format!("{name}:2"),
         client_address: format!("{name}:3"),
     };
-    names.iter().map(one).collect()
+    names.iter().map(config).collect()
 }
 
 #[test]
@@ -106,12 +108,12 @@ fn inspect_reports_the_contents_of_a_backup() {
     assert_eq!(
         later.content_digest(),
         image.content_digest(),
-        "an entry that changes nothing"
+        "an empty entry keeps the content digest"
     );
 }
 
 #[test]
-fn no_flipped_bit_and_no_cut_goes_unnoticed() {
+fn every_flipped_bit_and_truncation_is_detected() {
     let bytes = backup();
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
@@ -131,73 +133,73 @@ fn an_invalid_backup_gives_a_one_line_error() {
     newer[8..10].copy_from_slice(&2_u16.to_be_bytes());
     let crc = crc32fast::hash(&newer[..16]).to_be_bytes();
     newer[16..20].copy_from_slice(&crc);
-    let named = |id: &[u8]| std::iter::once(first(id)).chain(records());
+    let with_id = |id: &[u8]| std::iter::once(head(id)).chain(records());
     let mut garbage = good();
     garbage.membership = Bytes::from_static(b"nobody");
     let cases = [
         ("empty", Vec::new(), "it is empty"),
         ("foreign", vec![b'x'; 5_000], "it is not a Quorate snapshot"),
-        ("cut", backup()[..200].to_vec(), "it ends too early"),
+        ("truncated", backup()[..200].to_vec(), "it ends too early"),
         (
             "a newer format",
             newer,
             "the snapshot has format 2, but this version reads up to 1",
         ),
         (
-            "a replica's own",
-            framed(good(), records()),
+            "a replica's snapshot",
+            file_of(good(), records()),
             "`quorate snapshot save`",
         ),
         (
             "no records",
-            framed(good(), []),
+            file_of(good(), []),
             "it does not start with a backup header",
         ),
         (
-            "another record",
-            framed(good(), [Bytes::from_static(b"\x01junk")]),
+            "a first record that is not a header",
+            file_of(good(), [Bytes::from_static(b"\x01junk")]),
             "it does not start with a backup header",
         ),
         (
             "a record of a later release",
-            framed(good(), [first(&[7; 16]), Bytes::from_static(b"\x02later")]),
+            file_of(good(), [head(&[7; 16]), Bytes::from_static(b"\x02later")]),
             "format 2",
         ),
         (
             "nothing after the header",
-            framed(good(), [first(&[7; 16])]),
+            file_of(good(), [head(&[7; 16])]),
             "without a trailer",
         ),
         (
             "two headers",
-            framed(good(), [first(&[7; 16]), first(&[7; 16])]),
+            file_of(good(), [head(&[7; 16]), head(&[7; 16])]),
             "does not belong there",
         ),
-        ("no cluster", framed(good(), named(b"7")), "it has no cluster id"),
+        ("no cluster", file_of(good(), with_id(b"7")), "it has no cluster id"),
         (
             "another log position",
-            framed(header(Some(at(8))), named(&[7; 16])),
+            file_of(header(Some(at(8))), with_id(&[7; 16])),
             "differs from the one in its header",
         ),
         (
             "no log position",
-            framed(header(None), named(&[7; 16])),
+            file_of(header(None), with_id(&[7; 16])),
             "does not record the log position",
         ),
         (
             "an implausible term",
-            framed(
+            file_of(
                 header(Some(Position {
                     term: Term(u64::MAX),
                     ..at(9)
                 })),
-                named(&[7; 16]),
+                with_id(&[7; 16]),
             ),
             "implausibly large",
         ),
         (
-            "no members",
-            framed(garbage, named(&[7; 16])),
+            "an undecodable member list",
+            file_of(garbage, with_id(&[7; 16])),
             "its member list cannot be read",
         ),
     ];
@@ -263,7 +265,7 @@ async fn a_sealed_backup_is_the_backup_followed_by_a_checksum() {
     let sealed: Vec<Bytes> = taken().sealed().await.collect();
     fs::write(&fixture.file, sealed.concat()).unwrap();
     let again = fixture.restore("sealed", "a", "").await.unwrap();
-    assert_eq!(again, restored, "into the same cluster");
+    assert_eq!(again, restored, "both files restore the same cluster");
 }
 
 struct Fixture {
@@ -299,7 +301,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
     for (name, node) in [("a", 1), ("b", 2), ("c", 3)] {
         let restored = fixture.restore(name, name, "").await.unwrap();
         assert_eq!(restored.node, NodeId(node));
-        assert_ne!(restored.cluster, ClusterId(7), "it is a new one");
+        assert_ne!(restored.cluster, ClusterId(7), "the cluster id is new");
         let path = fixture.directory.path().join(name);
         let store = DiskStore::open(&path, DiskOptions::default()).await.unwrap();
         let identity = store.facts().identity.unwrap();
@@ -326,7 +328,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         seen.push((restored.cluster, members));
         store.close().await;
     }
-    assert!(seen.iter().all(|one| *one == seen[0]), "{seen:?}");
+    assert!(seen.iter().all(|replica| *replica == seen[0]), "{seen:?}");
     let other = fixture.restore("other", "a", "again").await.unwrap();
     assert_ne!(other.cluster, seen[0].0, "a token makes another cluster");
 }

@@ -21,7 +21,8 @@ pub struct ReplicaConfig {
     /// Never form a cluster, only join one. The list may then have any length.
     pub joins: bool,
     /// Follow etcd's rules for members: join only after being added, publish a changed name or client
-    /// address, and allow two or four founders. A replica that `joins` may then list only itself, to restart.
+    /// address, and allow two or four initial members. A replica that `joins` may then list only itself, to
+    /// restart.
     pub etcd_membership: bool,
     /// The domain of the headless Service, if the replicas are the pods of a StatefulSet: `NAME-N` is at
     /// `NAME-N.DOMAIN`.
@@ -45,7 +46,7 @@ pub struct ReplicaConfig {
 
 /// How often to take snapshots, and how much of the log to keep for lagging followers.
 ///
-/// Large entries are snapshotted and purged sooner: the log is also cut after every 64 MiB.
+/// Large entries are snapshotted and purged sooner: the log is also purged after every 64 MiB.
 ///
 /// Keep `keep` small: a new leader bisects all retained entries to find what each follower lacks (openraft
 /// issue 2073).

@@ -1,7 +1,4 @@
 //! Fatal errors of this replica: a failed disk, a broken invariant or diverged state.
-//!
-//! The first fault is kept and reported. A replica with a fault takes no proposals and serves no reads. Its
-//! process should exit, so that its peers notice at once.
 
 use std::sync::Arc;
 

@@ -27,7 +27,7 @@ pub struct Leader {
     pub client_address: String,
 }
 
-/// How well a replica reaches a leader, from best to worst.
+/// The state of a replica's connection to the leader, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contact {
     /// The replica leads, or receives a leader's heartbeats.
@@ -127,15 +127,15 @@ impl Role {
 /// A step of a failover. The variants are in their usual order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
-    /// This replica's own evidence is complete: the leader's process is gone.
+    /// This replica has itself detected that the leader failed.
     Detected,
     /// A majority of voters has reported the same evidence.
     Witnessed,
     /// This replica has started an election.
     Candidate,
-    /// A majority has voted for it.
+    /// A majority has voted for this replica.
     Elected,
-    /// Its first entry is committed and applied, so it serves requests.
+    /// The new leader's first entry is committed and applied, so it serves requests.
     FirstCommit,
 }
 

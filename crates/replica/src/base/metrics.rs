@@ -17,7 +17,6 @@ use super::leadership::ChangeReason;
 use super::proposal_result::ProposalResult;
 use super::unavailable::Unavailable;
 
-/// The counters of one replica.
 pub(crate) struct Metrics {
     registry: Registry,
     leader_changes: Family<ReasonLabel, Counter>,
@@ -72,17 +71,17 @@ pub(crate) struct OrphanCounters {
 }
 
 impl OrphanCounters {
-    /// This leader revoked the leases.
+    /// Counts leases that this leader revoked early.
     pub(crate) fn revoked(&self, leases: usize) {
         self.revoked.inc_by(leases as u64);
     }
 
-    /// This leader saw the holder return within the grace period.
+    /// Counts leases whose holder reconnected within the grace period.
     pub(crate) fn renewed(&self, leases: usize) {
         self.renewed.inc_by(leases as u64);
     }
 
-    /// Many holders' connections to this replica broke at once, so it did not report them to the leader.
+    /// Counts leases whose early expiry was skipped because many connections broke at once.
     pub(crate) fn spared(&self, leases: usize) {
         self.spared.inc_by(leases as u64);
     }
@@ -259,7 +258,7 @@ pub(crate) struct Gauge {
 }
 
 impl Gauge {
-    pub(crate) fn one(name: &'static str, help: &'static str, value: f64) -> Self {
+    pub(crate) fn single(name: &'static str, help: &'static str, value: f64) -> Self {
         Self {
             name,
             help,
@@ -296,7 +295,7 @@ mod tests {
         metrics.applies().entry_applied(2 * SLOW_APPLY);
         metrics.planning().planned(Duration::from_millis(1), 3);
         let gauges = [
-            Gauge::one("term", "The highest term seen", 7.0),
+            Gauge::single("term", "The highest term seen", 7.0),
             Gauge {
                 name: "peer_linked",
                 help: "1 if the liveness link to the peer is up, otherwise 0",

@@ -3,8 +3,8 @@
 //! Before a follower starts an election, openraft waits for `election_timeout_max` (its leader lease) plus a
 //! random time in `[min, max]`. A silent failure therefore costs about twice the timeout, and the lease
 //! cannot be set separately. A timeout is at least ten round trips, so that a brief overload is not taken for
-//! a failure. Disk latency does not matter: heartbeats do not wait for the disk, and elections wait for as
-//! long as it takes.
+//! a failure. Disk latency does not matter: heartbeats do not wait for the disk, and elections wait for the
+//! disk without a timeout.
 
 use std::fmt;
 use std::str::FromStr;
@@ -33,7 +33,6 @@ pub struct Timing {
     pub election_max: Duration,
 }
 
-/// A timeout is at least this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 10;
 
 impl Profile {
@@ -58,7 +57,7 @@ impl Profile {
 
 impl Timing {
     /// The shortest silence after which a follower suspects the leader. Busy hosts pause a process for tens
-    /// of milliseconds whatever the network, so only a shorter election timeout takes it below 100 ms.
+    /// of milliseconds whatever the network, so only a shorter election timeout lowers it below 100 ms.
     pub(crate) fn suspicion_min(&self) -> Duration {
         (self.heartbeat * 2)
             .max(Duration::from_millis(100))
@@ -135,7 +134,7 @@ mod tests {
         let ms = Duration::from_millis;
         let cases = [
             ("a short round trip", Profile::Zone, ms(1), 1),
-            ("exactly ten times", Profile::Zone, ms(25), 1),
+            ("a tenth of the timeout", Profile::Zone, ms(25), 1),
             ("a long round trip", Profile::Zone, ms(40), 2),
             ("a long round trip on lan", Profile::Lan, ms(40), 5),
             ("a broken network", Profile::Lan, ms(60_000), 20),
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn every_profile_keeps_the_proportions_that_openraft_wants() {
+    fn every_profile_keeps_the_proportions_that_openraft_requires() {
         for profile in Profile::ALL {
             let timing = profile.timing();
             assert!(

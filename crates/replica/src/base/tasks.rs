@@ -9,7 +9,7 @@ use tokio_util::task::TaskTracker;
 /// How long a stopping replica waits for its tasks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tasks that stop together. Each task is given [`Self::stop`], and must return soon after it is cancelled.
+/// Tasks that stop together. Each must return soon after [`Self::stop_token`] is cancelled.
 #[derive(Debug, Default)]
 pub(crate) struct TaskGroup {
     tasks: TaskTracker,
@@ -21,7 +21,7 @@ impl TaskGroup {
         self.tasks.spawn(task);
     }
 
-    pub(crate) fn stop(&self) -> CancellationToken {
+    pub(crate) fn stop_token(&self) -> CancellationToken {
         self.stop.clone()
     }
 

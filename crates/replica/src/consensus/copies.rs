@@ -1,4 +1,6 @@
-//! Keeps copies of a data directory out of the calls between peers. See [`super::membership::copy_check`].
+//! Rejects calls from replicas that run on a copy of a data directory ([`super::membership::copy_check`]). A
+//! member's *stored index* is the last committed entry that it is known to have synced; a *boot* is a
+//! process.
 
 use quorate_types::{Index, NodeId};
 use tonic::Status;

@@ -102,9 +102,9 @@ mod tests {
         let cases: &[(&str, &[Digest], usize, Comparison)] = &[
             ("no peer responds", &[], 3, Comparison::Agreed),
             ("all agree", &[a, a], 3, Comparison::Agreed),
-            ("one other differs", &[a, b], 3, Comparison::Inconclusive),
+            ("one peer differs", &[a, b], 3, Comparison::Inconclusive),
             (
-                "one other differs, the third is silent",
+                "one peer differs, the other is silent",
                 &[b],
                 3,
                 Comparison::Inconclusive,

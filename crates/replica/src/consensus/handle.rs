@@ -61,7 +61,7 @@ pub(crate) struct Consensus {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct QuorumAck(Option<SerdeInstantOf<TypeConfig>>);
 
-/// Why Raft gave no read index.
+/// Why Raft returned no read index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unconfirmed {
     NotLeader,
@@ -119,9 +119,8 @@ impl Consensus {
                 RaftError::APIError(_) => Unconfirmed::NoQuorum,
                 RaftError::Fatal(_) => Unconfirmed::Stopped,
             })?;
-            // Until the leader's first entry is applied, `workarounds::voter_log` responds on behalf of
-            // voters, so an earlier round proves nothing. That entry is applied by now, so one more round is
-            // enough.
+            // Repeat a round that began before the leader's first entry was applied: until then,
+            // `workarounds::voter_log` responds on behalf of voters. That entry is applied by now.
             let leader = LeaderTerm::of(read.committed_leader_id());
             if serving == Some(leader) {
                 return Ok((leader.term, Index(read.index())));
@@ -310,12 +309,12 @@ mod tests {
             Some(LogId::new(leader, 9))
         };
         let cases = [
-            ("a leader", vote(Term(4), me, true), at(4, 1), true),
+            ("own entry committed", vote(Term(4), me, true), at(4, 1), true),
             ("not yet elected", vote(Term(4), me, false), at(4, 1), false),
-            ("nothing of its own yet", vote(Term(4), me, true), at(3, 1), false),
-            ("another's entries", vote(Term(4), me, true), at(4, 2), false),
-            ("nothing at all", vote(Term(4), me, true), None, false),
-            ("another leads", vote(Term(4), NodeId(2), true), at(4, 2), false),
+            ("an earlier term's entry", vote(Term(4), me, true), at(3, 1), false),
+            ("another node's entry", vote(Term(4), me, true), at(4, 2), false),
+            ("nothing committed", vote(Term(4), me, true), None, false),
+            ("node 2 leads", vote(Term(4), NodeId(2), true), at(4, 2), false),
         ];
         for (name, vote, committed, want) in cases {
             assert_eq!(established_term(me, &vote, committed).is_some(), want, "{name}");

@@ -32,10 +32,10 @@ impl Consensus {
         caller: Caller,
         requests: Streaming<wire::AppendRequest>,
     ) -> BoxStream<'static, Result<wire::AppendResponse, Status>> {
-        let open = self.peer_table.open(caller.boot);
-        let requests = appends(requests, Arc::clone(&self.observed), caller.boot, open);
+        let connection = self.peer_table.open(caller.boot);
+        let requests = appends(requests, Arc::clone(&self.observed), caller.boot, connection);
         let (raft, store, installs) = (self.raft.clone(), Arc::clone(&self.store), self.installs.clone());
-        // The first request shows the kind of the stream.
+        // The first request shows whether the stream carries heartbeats or entries.
         let responses = Box::pin(requests.fuse()).into_future().map(move |(first, rest)| {
             let is_heartbeat = first.as_ref().is_some_and(|first| first.is_heartbeat);
             let requests = stream::iter(first).chain(rest).map(|append| append.request);
@@ -147,14 +147,15 @@ impl Consensus {
         caller: Caller,
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<wire::InstallSnapshotResponse, Status> {
-        let _open = self.peer_table.open(caller.boot);
+        let _connection = self.peer_table.open(caller.boot);
         let vote = snapshot::receive(&self.raft, &self.store, &self.installs, chunks).await?;
         Ok(wire::InstallSnapshotResponse {
             vote: Some(convert::to_vote(&vote)),
         })
     }
 
-    /// Applies the vote gate, after a short wait for evidence that may be on its way.
+    /// Decides whether the candidate may bypass the lease, after a short wait for evidence of a crash or
+    /// transfer.
     async fn check_candidate(&self, candidate: NodeId, asks_bypass: bool) -> Result<VoteDecision, Status> {
         let deadline = Instant::now() + EVIDENCE_TIMEOUT;
         let mut changes = self.observed.subscribe();
@@ -194,12 +195,12 @@ fn appends(
     requests: Streaming<wire::AppendRequest>,
     observed: Arc<Observations>,
     boot: BootId,
-    open: OpenConnection,
+    connection: OpenConnection,
 ) -> impl Stream<Item = Append> + Send + 'static {
-    // The guard lives as long as the stream: see `PeerTable::open`.
+    // `connection` lives as long as the stream, so that the sender does not count as crashed meanwhile.
     stream::unfold(
-        (requests, observed, open),
-        move |(mut requests, observed, open)| async move {
+        (requests, observed, connection),
+        move |(mut requests, observed, connection)| async move {
             let request = match requests.message().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return None,
@@ -223,7 +224,7 @@ fn appends(
                             request,
                             is_heartbeat,
                         },
-                        (requests, observed, open),
+                        (requests, observed, connection),
                     ))
                 }
                 Err(status) => {

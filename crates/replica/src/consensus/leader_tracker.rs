@@ -44,7 +44,6 @@ pub(crate) struct LeadershipTask {
 }
 
 impl LeadershipTask {
-    /// Publishes every change until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut raft = self.raft.server_metrics();
         let mut observed = self.observed.subscribe();
@@ -72,7 +71,7 @@ impl LeadershipTask {
                 let is_me = leads && alive.is_some_and(|leader_term| leader_term.leader == self.me);
                 let presumed = || {
                     let (transferred, died) = (self.observed.transfer_by(self.me), self.observed.failed());
-                    // The vote outlasts a candidate that crashes before it leads.
+                    // Require a live link, because the vote remains even if the candidate has crashed.
                     presumed_leader(self.me, &server.vote, membership, transferred, died)
                         .filter(|candidate| self.observed.is_linked(candidate.leader))
                 };
@@ -230,10 +229,10 @@ fn presumed_leader(
 fn reason(
     old: LeaderTerm,
     new: LeaderTerm,
-    handed_to: Option<NodeId>,
+    transfer_target: Option<NodeId>,
     died: Option<LeaderTerm>,
 ) -> ChangeReason {
-    match handed_to {
+    match transfer_target {
         Some(to) if to == new.leader => ChangeReason::Transfer,
         _ if died == Some(old) => ChangeReason::Crash,
         // A slow first target won after the leader had moved on to the next one.
@@ -280,7 +279,7 @@ mod tests {
     #[test]
     fn a_transfer_target_leads_once_it_has_the_old_leaders_vote() {
         let (three, five): (&[&[u64]], &[&[u64]]) = (&[&[1, 2, 3]], &[&[1, 2, 3, 4, 5]]);
-        let handed = Some((leader_term(6, 1), NodeId(2)));
+        let to_node_2 = Some((leader_term(6, 1), NodeId(2)));
         type Case<'a> = (
             &'a str,
             &'a [&'a [u64]],
@@ -293,37 +292,37 @@ mod tests {
                 "our vote is the second of three",
                 three,
                 (7, 2, false),
-                handed,
+                to_node_2,
                 true,
             ),
-            ("of two", &[&[1, 2]], (7, 2, false), handed, true),
+            ("two voters", &[&[1, 2]], (7, 2, false), to_node_2, true),
             (
                 "the vote is already committed",
                 three,
                 (7, 2, true),
-                handed,
+                to_node_2,
                 false,
             ),
-            ("we still lead", three, (6, 1, true), handed, false),
-            ("another candidate", three, (7, 3, false), handed, false),
-            ("five need a third vote", five, (7, 2, false), handed, false),
+            ("we still lead", three, (6, 1, true), to_node_2, false),
+            ("another candidate", three, (7, 3, false), to_node_2, false),
+            ("five need a third vote", five, (7, 2, false), to_node_2, false),
             (
-                "so may a joint configuration",
+                "a joint configuration may need a third vote",
                 &[&[1, 2, 3], &[2, 3, 4]],
                 (7, 2, false),
-                handed,
+                to_node_2,
                 false,
             ),
             (
-                "one without a vote cannot win",
+                "a non-voter cannot win",
                 &[&[1, 3]],
                 (7, 2, false),
-                handed,
+                to_node_2,
                 false,
             ),
             ("no transfer", three, (7, 2, false), None, false),
             (
-                "a later term of ours",
+                "the transfer is from a later term",
                 three,
                 (7, 2, false),
                 Some((leader_term(8, 1), NodeId(2))),
@@ -350,10 +349,10 @@ mod tests {
         );
         let cases: &[Case<'_>] = &[
             ("two of three are left", three, (7, 2, false), dead, true),
-            ("after a vote that failed", three, (9, 2, false), dead, true),
+            ("after a failed election", three, (9, 2, false), dead, true),
             ("five need a third vote", five, (7, 2, false), dead, false),
             (
-                "our own candidacy needs the other's",
+                "our own candidacy needs a second vote",
                 three,
                 (7, 1, false),
                 dead,
@@ -366,7 +365,7 @@ mod tests {
                 dead,
                 false,
             ),
-            ("the vote is from before", three, (5, 2, false), dead, false),
+            ("a vote before the crash", three, (5, 2, false), dead, false),
             ("no crash", three, (7, 2, false), None, false),
         ];
         for (name, sets, (term, node, is_committed), died, want) in cases {
@@ -381,18 +380,18 @@ mod tests {
         let (older, old, new) = (leader_term(1, 3), leader_term(2, 1), leader_term(3, 2));
         let cases = [
             ("nothing was seen", None, None, ChangeReason::Timeout),
-            ("it died", None, Some(old), ChangeReason::Crash),
-            ("the one before it died", None, Some(older), ChangeReason::Timeout),
-            ("handed to the winner", Some(2), None, ChangeReason::Transfer),
-            ("and gone then", Some(2), Some(old), ChangeReason::Transfer),
+            ("the leader crashed", None, Some(old), ChangeReason::Crash),
+            ("an older leader crashed", None, Some(older), ChangeReason::Timeout),
+            ("transfer to the winner", Some(2), None, ChangeReason::Transfer),
+            ("transfer, then exit", Some(2), Some(old), ChangeReason::Transfer),
             (
-                "the next one was asked by then",
+                "the first target won after a second was chosen",
                 Some(3),
                 None,
                 ChangeReason::Transfer,
             ),
             (
-                "it died before another took over",
+                "the leader crashed before its target took over",
                 Some(3),
                 Some(old),
                 ChangeReason::Crash,

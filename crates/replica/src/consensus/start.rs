@@ -49,7 +49,7 @@ use crate::state::digests::Digests;
 /// applies.
 const CRASH_REPORTS_MAX: usize = 64;
 
-/// What consensus is started with.
+/// The settings and dependencies of the consensus layer.
 pub(crate) struct Setup<'a> {
     pub(crate) identity: Identity,
     pub(crate) incarnation: Incarnation,
@@ -68,7 +68,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) faults: &'a Faults,
     pub(crate) tasks: &'a TaskGroup,
     pub(crate) stopping: watch::Receiver<bool>,
-    /// Consensus publishes these three.
+    /// The consensus layer publishes to this channel and the next two.
     pub(crate) leadership: &'a watch::Sender<Leadership>,
     pub(crate) members: &'a watch::Sender<Vec<Member>>,
     pub(crate) last_change: &'a watch::Sender<Option<LeaderChange>>,
@@ -94,11 +94,11 @@ impl Setup<'_> {
             applied_term.clone(),
         );
         // Only a replica that has voted before can have promised a leader its lease.
-        let silence = match self.store.log_state().vote {
+        let no_votes_for = match self.store.log_state().vote {
             Some(_) if !self.forming => self.timing.election_max,
             _ => Duration::ZERO,
         };
-        let observed = Observations::new(Arc::clone(self.peer_table), silence);
+        let observed = Observations::new(Arc::clone(self.peer_table), no_votes_for);
         let digests = Arc::new(Digests::default());
         let state = StateMachine::new(
             Arc::clone(self.store),
@@ -123,10 +123,10 @@ impl Setup<'_> {
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
         let tasks = self.tasks;
-        tasks.spawn(log_size::cut_by_bytes(raft.clone(), log_parts, tasks.stop()));
+        tasks.spawn(log_size::cut_by_bytes(raft.clone(), log_parts, tasks.stop_token()));
         let keep = self.snapshot.keep;
-        tasks.spawn(log_size::cut_by_entries(raft.clone(), keep, tasks.stop()));
-        tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop()));
+        tasks.spawn(log_size::cut_by_entries(raft.clone(), keep, tasks.stop_token()));
+        tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop_token()));
 
         let (transfers, transfer_task) = TransferTask::new(
             me,
@@ -136,7 +136,7 @@ impl Setup<'_> {
             self.leadership.subscribe(),
             self.stopping.clone(),
         );
-        tasks.spawn(transfer_task.run(tasks.stop()));
+        tasks.spawn(transfer_task.run(tasks.stop_token()));
         let isolated = watch::Sender::new(false);
         let (crash_reports, reported) = mpsc::channel(CRASH_REPORTS_MAX);
         let consensus = Consensus {
@@ -187,7 +187,7 @@ impl Setup<'_> {
             members: self.members.clone(),
             last_change: self.last_change.clone(),
         };
-        self.tasks.spawn(tracker.run(self.tasks.stop()));
+        self.tasks.spawn(tracker.run(self.tasks.stop_token()));
         let quorum_check = QuorumCheck {
             raft: raft.clone(),
             observed: Arc::clone(observed),
@@ -195,7 +195,7 @@ impl Setup<'_> {
             replication_paused,
             isolated,
         };
-        self.tasks.spawn(quorum_check.run(self.tasks.stop()));
+        self.tasks.spawn(quorum_check.run(self.tasks.stop_token()));
         let disk_check = DiskCheck {
             raft: raft.clone(),
             store: Arc::clone(self.store),
@@ -203,7 +203,7 @@ impl Setup<'_> {
             leadership: self.leadership.subscribe(),
             transfers: consensus.transfers.clone(),
         };
-        self.tasks.spawn(disk_check.run(self.tasks.stop()));
+        self.tasks.spawn(disk_check.run(self.tasks.stop_token()));
         let detector = FailureDetector {
             me: *me,
             raft: raft.clone(),
@@ -211,7 +211,7 @@ impl Setup<'_> {
             observed: Arc::clone(observed),
             timing: self.timing,
         };
-        self.tasks.spawn(detector.run(self.tasks.stop()));
+        self.tasks.spawn(detector.run(self.tasks.stop_token()));
         let crash = CrashElection {
             me: *me,
             raft: raft.clone(),
@@ -221,7 +221,7 @@ impl Setup<'_> {
             timeline,
             timing: self.timing,
         };
-        self.tasks.spawn(crash.run(reported, self.tasks.stop()));
+        self.tasks.spawn(crash.run(reported, self.tasks.stop_token()));
     }
 
     /// Starts the liveness links, and the checks for this replica's removal, for a copied directory and for
@@ -236,7 +236,7 @@ impl Setup<'_> {
             peers: Arc::clone(peers),
             members: self.members.subscribe(),
         };
-        self.tasks.spawn(links.run(self.tasks.stop()));
+        self.tasks.spawn(links.run(self.tasks.stop_token()));
         let locator = Locator {
             me: *me,
             peers_dns: self.peers_dns.clone(),
@@ -244,7 +244,7 @@ impl Setup<'_> {
             peers: Arc::clone(peers),
             members: self.members.subscribe(),
         };
-        self.tasks.spawn(locator.run(self.tasks.stop()));
+        self.tasks.spawn(locator.run(self.tasks.stop_token()));
         let removed = Removed {
             me: *me,
             cluster: self.identity.cluster,
@@ -254,7 +254,7 @@ impl Setup<'_> {
             leadership: self.leadership.subscribe(),
             faults: self.faults.clone(),
         };
-        self.tasks.spawn(removed.run(self.tasks.stop()));
+        self.tasks.spawn(removed.run(self.tasks.stop_token()));
         let copy_check = CopyCheckTask {
             check: self.copy_check.clone(),
             raft: raft.clone(),
@@ -262,14 +262,14 @@ impl Setup<'_> {
             members: self.members.subscribe(),
             faults: self.faults.clone(),
         };
-        self.tasks.spawn(copy_check.run(self.tasks.stop()));
+        self.tasks.spawn(copy_check.run(self.tasks.stop_token()));
         self.tasks.spawn(divergence::compare(
             *me,
             Arc::clone(&consensus.digests),
             self.members.subscribe(),
             Arc::clone(peers),
             self.faults.clone(),
-            self.tasks.stop(),
+            self.tasks.stop_token(),
         ));
     }
 }

@@ -1,8 +1,9 @@
-//! Makes copies of a cluster's data directories a cluster of their own.
+//! Turns copies of a cluster's data directories into a separate cluster.
 //!
 //! Copies that were taken at different times cannot run Raft together: each may have forgotten votes and
 //! entries that the others count on. So one of them, the source, is recovered into a new cluster, with a
-//! pending voter for each of the other replicas. Those set their data aside, and join when they start.
+//! pending voter for each of the other replicas. The other replicas move their old data away, and join when
+//! they start.
 
 use std::path::PathBuf;
 
@@ -83,7 +84,7 @@ impl Recovery {
 
     async fn set_aside(self) -> Result<Forked, RecoverError> {
         let empty = self.directory.clear()?;
-        // Opening creates every part of a directory, so that every old part is replaced.
+        // Open the new directory once to create all of its files, so that they replace all the old files.
         empty.open().await?.close().await;
         let kept = empty.finish().map_err(RecoverError::Place)?;
         Ok(Forked { cluster: None, kept })

@@ -32,54 +32,54 @@ use crate::services::{LeaderServices, compaction};
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchHub;
 
-/// Every task that this starts ends with `inner.background_tasks`.
+/// Every task that this starts ends with `shared.background_tasks`.
 pub(super) fn assemble(
     identity: Directory,
     boot: BootId,
     consensus: Consensus,
     applied_state: AppliedState,
-    inner: &Shared,
+    shared: &Shared,
     clock: &Arc<dyn Clock>,
 ) -> Group {
-    let (me, peers, work) = (consensus.me, &consensus.peers, &inner.background_tasks);
-    let (leadership, members) = (inner.leadership.subscribe(), inner.members.subscribe());
-    let stop = || work.stop();
+    let (me, peers, tasks) = (consensus.me, &consensus.peers, &shared.background_tasks);
+    let (leadership, members) = (shared.leadership.subscribe(), shared.members.subscribe());
+    let stop = || tasks.stop_token();
 
     let (proposer, proposer_task) = Proposer::new(
         consensus.clone(),
         leadership.clone(),
         applied_state.settled(),
         Arc::clone(clock),
-        Arc::clone(&inner.metrics),
+        Arc::clone(&shared.metrics),
     );
-    work.spawn(proposer_task.run(stop()));
-    let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&inner.store));
+    tasks.spawn(proposer_task.run(stop()));
+    let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&shared.store));
     let (barrier, barrier_task) = ReadBarrier::new(consensus.clone(), leadership.clone());
-    work.spawn(barrier_task.run(stop()));
+    tasks.spawn(barrier_task.run(stop()));
     let (forwarder, forward_tasks) = Forwarder::new(forward::Parts {
         me,
         applied_state: applied_state.clone(),
         proposer: proposer.clone(),
         barrier: barrier.clone(),
         peers: Arc::clone(peers),
-        store: Arc::clone(&inner.store),
+        store: Arc::clone(&shared.store),
         members: members.clone(),
         leadership: leadership.clone(),
         clock: Arc::clone(clock),
         stop: stop(),
     });
-    work.spawn(forward_tasks.run());
+    tasks.spawn(forward_tasks.run());
     let contact = ContactTask {
-        contact: inner.contact.clone(),
-        interval: inner.timing.election_max / 2,
+        contact: shared.contact.clone(),
+        interval: shared.timing.election_max / 2,
         peers: Arc::clone(peers),
-        store: Arc::clone(&inner.store),
+        store: Arc::clone(&shared.store),
         observed: Arc::clone(&consensus.observed),
         members: members.clone(),
         leadership: leadership.clone(),
         requests: CallStream::default(),
     };
-    work.spawn(contact.run(stop()));
+    tasks.spawn(contact.run(stop()));
 
     let members_task = MemberManagerTask {
         consensus: consensus.clone(),
@@ -87,20 +87,20 @@ pub(super) fn assemble(
         proposer: proposer.clone(),
         barrier: barrier.clone(),
         applied_state: applied_state.clone(),
-        etcd_membership: inner.config.etcd_membership,
+        etcd_membership: shared.config.etcd_membership,
     };
     let (member_manager, managing) = members_task.start(stop());
-    work.spawn(managing);
+    tasks.spawn(managing);
     let publisher = Publisher {
-        configured: inner.formation.own().clone(),
-        etcd_membership: inner.config.etcd_membership,
+        configured: shared.formation.own().clone(),
+        etcd_membership: shared.config.etcd_membership,
         boot,
         local: member_manager.clone(),
         consensus: consensus.clone(),
         members: members.clone(),
         leadership: leadership.clone(),
     };
-    work.spawn(publisher.run(stop()));
+    tasks.spawn(publisher.run(stop()));
     let member_changes = MemberChanges {
         forwarder: forwarder.clone(),
         local: member_manager.clone(),
@@ -108,7 +108,7 @@ pub(super) fn assemble(
         members: members.clone(),
         leadership: leadership.clone(),
     };
-    let lessor = Arc::new(Lessor::new(inner.config.orphan_grace, inner.metrics.orphans()));
+    let lessor = Arc::new(Lessor::new(shared.config.orphan_grace, shared.metrics.orphans()));
     let kv_leases = KvLeaseService {
         barrier: barrier.clone(),
         applied_state: applied_state.clone(),
@@ -118,17 +118,17 @@ pub(super) fn assemble(
         me,
         kv_leases.clone(),
         Arc::clone(peers),
-        Arc::clone(&inner.store),
+        Arc::clone(&shared.store),
         members.clone(),
         leadership.clone(),
     );
-    work.spawn(leases_task.run(stop()));
+    tasks.spawn(leases_task.run(stop()));
     let sessions = Sessions {
         proposer: proposer.clone(),
         barrier: barrier.clone(),
         applied_state: applied_state.clone(),
         leases: Arc::clone(&lessor),
-        grace: inner.config.session_grace,
+        grace: shared.config.session_grace,
     };
     let timestamps = Timestamps {
         barrier: barrier.clone(),
@@ -136,7 +136,7 @@ pub(super) fn assemble(
         leadership: leadership.clone(),
     };
     let (ids, id_task) = Ids::new(proposer.clone());
-    work.spawn(id_task.run(stop()));
+    tasks.spawn(id_task.run(stop()));
     let roles = Roles {
         cluster: identity.cluster,
         started: Instant::now(),
@@ -145,38 +145,38 @@ pub(super) fn assemble(
         applied_state: applied_state.clone(),
         holder_changes: watch::Sender::default(),
     };
-    work.spawn(roles.clone().run(leadership.clone(), stop()));
+    tasks.spawn(roles.clone().run(leadership.clone(), stop()));
     let hub = WatchHub::new(applied_state.clone());
     let context = JobContext {
         me,
         proposer: proposer.clone(),
         applied_state: applied_state.clone(),
-        hub: hub.clone(),
-        peer_table: Arc::clone(&inner.peer_table),
+        watch_hub: hub.clone(),
+        peer_table: Arc::clone(&shared.peer_table),
         members,
         barrier: barrier.clone(),
         peers: Arc::clone(peers),
         succession: consensus.succession.clone(),
-        planning: inner.metrics.planning(),
+        planning_metrics: shared.metrics.planning(),
     };
     let services = LeaderServices {
         context,
         leases: lessor,
         timestamps: Arc::clone(&timestamps.oracle),
     };
-    work.spawn(services.run(leadership.clone(), stop()));
-    if let Some(setting) = inner.config.compaction {
+    tasks.spawn(services.run(leadership.clone(), stop()));
+    if let Some(setting) = shared.config.compaction {
         let history = compaction::ReplicaHistory {
             applied_state: applied_state.clone(),
             proposer: proposer.clone(),
             leadership: leadership.clone(),
         };
-        work.spawn(compaction::run(setting, history, stop()));
+        tasks.spawn(compaction::run(setting, history, stop()));
     }
 
     Group {
         identity,
-        store: Arc::clone(&inner.store),
+        store: Arc::clone(&shared.store),
         leadership,
         applied_state,
         hub,

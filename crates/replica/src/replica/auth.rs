@@ -1,4 +1,4 @@
-//! What authentication needs to know of a replica.
+//! The methods of [`Replica`] that the authentication layer uses.
 
 use super::handle::Replica;
 
@@ -9,7 +9,7 @@ impl Replica {
         let _ = self.inner().auth_warnings.set(warnings);
     }
 
-    /// Returns what authentication leaves unprotected with this replica's settings; nothing while it is off.
+    /// Returns warnings about access that authentication does not protect. Empty while it is off.
     #[must_use]
     pub fn auth_warnings(&self) -> &[String] {
         match self.inner().auth_warnings.get() {

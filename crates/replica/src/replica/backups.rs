@@ -25,7 +25,7 @@ impl Replica {
                 false => self.read(deadline).await?,
             };
             let group = inner.formation.group().ok_or(Unavailable::Stopped)?;
-            let backup = Backup::of(
+            let backup = Backup::from_image(
                 image,
                 group.identity.cluster,
                 &inner.config.version,

@@ -47,7 +47,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Whether this replica has applied about all that the leader has committed.
+    /// Whether this replica has applied nearly all entries that the leader has committed.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.consensus.lag() <= READY_LAG_MAX
     }

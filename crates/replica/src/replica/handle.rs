@@ -33,7 +33,7 @@ use crate::base::proposal_result::ProposalResult;
 use crate::base::tasks::TaskGroup;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::failover::transfer::TransferError;
-use crate::consensus::liveness::latency::farthest;
+use crate::consensus::liveness::latency::max_round_trip;
 use crate::consensus::liveness::listener;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::{MemberChange, MemberError};
@@ -50,8 +50,8 @@ use crate::state::watch::Watcher;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stopping leader keeps running as a follower for this long after its successor's first commit. Clients
 /// are moving over then, their writes need a majority, and an exiting process takes CPU and disk from its
-/// neighbours. On two cores, the p90 of the clients' gap was 15 ms with this delay and 18 to 23 ms without
-/// (40 rounds each, twice).
+/// neighbours. On two cores, the p90 of the clients' write outage was 15 ms with this delay and 18 to 23 ms
+/// without (40 rounds each, twice).
 const LINGER_AFTER_TRANSFER: Duration = Duration::from_millis(150);
 
 /// A handle to a running replica. Cheap to clone.
@@ -63,7 +63,7 @@ pub struct Replica {
 /// A possibly stale state, with what is known about its age.
 #[derive(Clone)]
 pub struct Stale {
-    /// The state.
+    /// A read-only view of the state.
     pub image: Image,
     /// Time since this replica last heard from the leader: zero on the leader, `None` if it never has or is
     /// far behind. While the network is healthy, the state is at most this old.
@@ -76,25 +76,25 @@ impl Replica {
         config: ReplicaConfig,
         store: Arc<dyn Store>,
         listeners: Listeners,
-        surroundings: NetworkAndClock,
+        host: NetworkAndClock,
     ) -> BoxFuture<'static, Self> {
-        // The body of a public `async fn` is compiled in each crate that awaits it, and this one reaches all
-        // of Raft.
-        Box::pin(Self::launch(config, store, listeners, surroundings))
+        // Box the future: the body of a public `async fn` is compiled in each crate that awaits it, and this
+        // body would pull in all of the Raft code.
+        Box::pin(Self::launch(config, store, listeners, host))
     }
 
     async fn launch(
         config: ReplicaConfig,
         store: Arc<dyn Store>,
         listeners: Listeners,
-        mut surroundings: NetworkAndClock,
+        mut host: NetworkAndClock,
     ) -> Self {
         let metadata = store.facts();
         let boot = BootId(entropy::random_u128());
         let formation = Formation::new(&config, metadata.incarnation, metadata.identity.as_ref(), boot);
         let others = config.listed.iter().filter(|listed| listed.name != config.name);
         let others = others.map(|listed| listed.liveness_address.as_str());
-        let round_trip = farthest(&*surroundings.network, others).await;
+        let round_trip = max_round_trip(&*host.network, others).await;
         let timing = config.profile.timing().stretched_for(round_trip);
         let inner = Arc::new(Shared {
             timing,
@@ -117,14 +117,15 @@ impl Replica {
             config,
             store,
         });
-        surroundings.network = inner.peer_table.locations.network(surroundings.network);
+        host.network = inner.peer_table.locations.network(host.network);
         let (identity, identities) = watch::channel(None);
+        // `on_early_dial` records peers that connect before this replica has a cluster.
         let liveness = listener::serve(
             listeners.liveness,
             identities,
             formation.on_early_dial(),
             Arc::clone(&inner.peer_table),
-            inner.liveness.stop(),
+            inner.liveness.stop_token(),
         );
         inner.liveness.spawn(liveness);
         let service = PeerService {
@@ -137,15 +138,15 @@ impl Replica {
         inner.background_tasks.spawn(watch_store(
             Arc::clone(&inner.store),
             inner.faults.clone(),
-            inner.background_tasks.stop(),
+            inner.background_tasks.stop_token(),
         ));
         let start = Start {
             inner: Arc::clone(&inner),
-            surroundings,
+            host,
             boot,
             identity,
         };
-        let stop = inner.background_tasks.stop();
+        let stop = inner.background_tasks.stop_token();
         inner.background_tasks.spawn(async move {
             tokio::select! {
                 () = start.run() => {}
@@ -174,7 +175,7 @@ impl Replica {
     ) -> Result<ProposalResult, Unavailable> {
         let proposer = &self.group()?.proposer;
         let entry = command.encode(proposer.now_ms(), request);
-        // The log takes more, but only for etcd requests under a raised `max_request_bytes`.
+        // The log accepts larger entries, but only for etcd requests under a raised `max_request_bytes`.
         if entry.len() > COMMAND_BYTES_MAX {
             return Err(Unavailable::TooLarge { bytes: entry.len() });
         }
@@ -186,7 +187,7 @@ impl Replica {
     pub async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
         let group = self.group()?;
         quorate_types::sabotage!(NoReadBarrier => return Ok(group.applied_state.image()););
-        let confirmed = group.barrier.pass(deadline).await?;
+        let confirmed = group.barrier.wait(deadline).await?;
         Ok(group.applied_state.image_with(confirmed.index))
     }
 
@@ -203,16 +204,16 @@ impl Replica {
     ) -> Result<(Outcome, Index), Unavailable> {
         let group = self.group()?;
         let (outcome, index) = group.forwarder.propose(&command, deadline).await?;
-        // While an image exists, each write copies what it changes, so small results take none.
+        // Holding an `Image` forces copy-on-write, so take one only if key-value pairs were omitted.
         if !matches!(&outcome, Ok(quorate_machine::Reply::Kv(KvReply::Txn(reply))) if reply.rows_omitted) {
             return Ok((outcome, index));
         }
-        let whole = group.applied_state.image_with(index).complete(&command, outcome);
-        Ok((whole.ok_or(Unavailable::OutcomeUnknown)?, index))
+        let completed = group.applied_state.image_with(index).complete(&command, outcome);
+        Ok((completed.ok_or(Unavailable::OutcomeUnknown)?, index))
     }
 
-    /// Like [`Self::propose_anywhere`], but a large result of an etcd transaction comes without its rows. The
-    /// caller builds them with [`Image::complete`] when it has the memory.
+    /// Like [`Self::propose_anywhere`], but a large result of an etcd transaction omits its key-value pairs.
+    /// The caller builds them with [`Image::complete`] when it has the memory.
     pub async fn propose_anywhere_bounded(
         &self,
         command: Command,
@@ -299,8 +300,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Updates the metric for leases that were not reported as orphaned, because many connections to this
-    /// replica broke at once.
+    /// Counts leases whose early expiry was skipped because many connections broke at once.
     pub fn count_spared_leases(&self, leases: usize) {
         self.inner.metrics.orphans().spared(leases);
     }
@@ -324,7 +324,7 @@ impl Replica {
     /// returns the term. Fails with [`Unavailable`] if this replica is not the leader, or no majority
     /// responded before `deadline`.
     pub async fn confirm_leadership(&self, deadline: Instant) -> Result<Term, Unavailable> {
-        Ok(self.group()?.barrier.pass(deadline).await?.term)
+        Ok(self.group()?.barrier.wait(deadline).await?.term)
     }
 
     /// Returns this replica's local state, which may be stale, without contacting the leader. Fails with
@@ -379,7 +379,7 @@ impl Replica {
             if let Some(group) = self.inner.formation.group() {
                 return group.applied_state.subscribe_kv();
             }
-            // The last change is sent when the group is set, and the sender lives as long as this replica.
+            // `waiting` is updated one last time when the cluster forms. Its sender cannot be dropped here.
             let _ = waiting.changed().await;
         }
     }
@@ -404,7 +404,7 @@ impl Replica {
         self.inner.contact.lost()
     }
 
-    /// Subscribes to how well this replica reaches a leader.
+    /// Subscribes to the state of this replica's connection to the leader.
     #[must_use]
     pub fn contact(&self) -> watch::Receiver<Contact> {
         self.inner.contact.state()
@@ -541,7 +541,7 @@ impl Replica {
                 _ = fault.changed() => {}
                 _ = leadership.changed() => {}
                 () = self.inner.contact.checked() => {}
-                // Catching up is not announced.
+                // Nothing signals that the replica has caught up, so poll.
                 () = tokio::time::sleep(self.inner.timing.heartbeat) => {}
             }
         }
@@ -553,7 +553,7 @@ impl Replica {
     pub async fn prepare_stop(&self) {
         self.inner.stopping.send_replace(true);
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        // Once more if the successor is lost as well and leadership comes back.
+        // Loop, because leadership can return if the successor fails.
         while self.inner.leadership.borrow().is_me && Instant::now() < deadline {
             match self.transfer_leadership(None, deadline).await {
                 Ok(successor) => {

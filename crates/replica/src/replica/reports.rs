@@ -19,11 +19,11 @@ const RESPONSE_TIMEOUT: Duration = REPORT_WITHIN.saturating_mul(2);
 /// Why a peer sent no report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoReport {
-    /// It runs release 0.1.0, which has no reports.
+    /// The peer runs release 0.1.0, which has no reports.
     Unsupported,
-    /// It runs, but did not produce the report in time.
+    /// The peer runs, but did not produce the report in time.
     Busy,
-    /// It did not respond, or rejected the call, for this reason.
+    /// The peer did not respond, or rejected the call, for this reason.
     Unreachable(String),
 }
 

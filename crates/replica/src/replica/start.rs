@@ -25,13 +25,12 @@ use crate::state::applied::AppliedState;
 /// The background task that makes a replica a member.
 pub(crate) struct Start {
     pub(crate) inner: Arc<Shared>,
-    pub(crate) surroundings: NetworkAndClock,
+    pub(crate) host: NetworkAndClock,
     pub(crate) boot: BootId,
     pub(crate) identity: watch::Sender<Option<Identity>>,
 }
 
 impl Start {
-    /// Forms or joins a cluster. A failure stops the replica.
     pub(crate) async fn run(self) {
         let faults = self.inner.faults.clone();
         if let Err(fault) = self.form().await {
@@ -44,7 +43,7 @@ impl Start {
         let placement = self
             .inner
             .formation
-            .find_placement(&**store, &self.surroundings.network)
+            .find_placement(&**store, &self.host.network)
             .await?;
         if store.facts().identity.is_none() {
             store
@@ -61,9 +60,9 @@ impl Start {
         };
         let (formation, network) = (
             Arc::clone(&self.inner.formation),
-            Arc::clone(&self.surroundings.network),
+            Arc::clone(&self.host.network),
         );
-        let (faults, stop) = (self.inner.faults.clone(), self.inner.background_tasks.stop());
+        let (faults, stop) = (self.inner.faults.clone(), self.inner.background_tasks.stop_token());
         self.inner.background_tasks.spawn(async move {
             tokio::select! {
                 Some(fault) = formation.check_peers_cluster(identity.cluster, &network) => faults.raise(fault),
@@ -80,7 +79,7 @@ impl Start {
         let gate = CopyGate {
             formation: &self.inner.formation,
             check: &check,
-            network: &self.surroundings.network,
+            network: &self.host.network,
             timing: self.inner.timing,
         };
         gate.pass().await?;
@@ -102,7 +101,7 @@ impl Start {
         let applied_state = AppliedState::new(Machine::genesis())
             .with_kv_quota(inner.config.kv_quota_bytes)
             .with_counters(inner.metrics.applies());
-        let NetworkAndClock { network, clock } = &self.surroundings;
+        let NetworkAndClock { network, clock } = &self.host;
         let setup = Setup {
             identity,
             incarnation: placement.directory.incarnation,
@@ -134,8 +133,8 @@ impl Start {
             clock,
         );
         inner.formation.settle(Arc::new(group));
-        // One founder campaigns at once, unless another already has. The others wait for their election
-        // timeout.
+        // One initial member campaigns at once, unless another already has. The others wait for their
+        // election timeout.
         let goes_first = placement
             .initial
             .is_some_and(|members| first_candidate(&members) == identity.node);

@@ -160,14 +160,14 @@ impl Replica {
             warnings: Vec::new(),
         };
         if let Some(group) = inner.formation.group() {
-            fill(&mut status, group, &inner.peer_table);
+            fill_from_group(&mut status, group, &inner.peer_table);
         } else {
             status
                 .warnings
                 .extend(Some(self.waiting().borrow().clone()).filter(|waiting| !waiting.is_empty()));
         }
         status.warnings.extend(self.put_warnings());
-        warn(&mut status);
+        add_warnings(&mut status);
         if status.uptime >= LEARNER_WARNING_AFTER && self.awaits_promotion() {
             status.warnings.push(format!(
                 "this replica has caught up but is still a learner, so it adds no fault tolerance; run `quorate member \
@@ -215,7 +215,7 @@ impl Replica {
         if self.check_readiness(false) != Readiness::Ready {
             return false;
         }
-        // In this order, because the leader removes the pending member after the promotion.
+        // Read the pending members first, because the leader deletes a pending record after the promotion.
         let pending = group.applied_state.image().pending_members();
         let members = group.consensus.latest_members().members;
         let Some((own, false)) = members
@@ -306,14 +306,14 @@ impl Replica {
     pub fn metrics_text(&self) -> String {
         let mut gauges = gauges(&self.status(), self.is_ready());
         if let Some(group) = self.inner().formation.group() {
-            gauges.push(free_works(&group.applied_state.image()));
+            gauges.push(unassigned_work_gauge(&group.applied_state.image()));
             let space = group.applied_state.kv_space();
-            gauges.push(Gauge::one(
+            gauges.push(Gauge::single(
                 "kv_bytes",
                 "Approximate memory used by etcd keys and their history, in bytes",
                 space.taken_bytes as f64,
             ));
-            gauges.push(Gauge::one(
+            gauges.push(Gauge::single(
                 "kv_quota_bytes",
                 "Memory that etcd keys and their history may use before puts are rejected, in bytes",
                 space.quota_bytes as f64,
@@ -321,13 +321,13 @@ impl Replica {
         }
         if let Some(count) = self.inner().kv_watch_counter.get() {
             let help = "Number of etcd watches on this replica, including those of locks and elections";
-            gauges.push(Gauge::one("kv_watches", help, count() as f64));
+            gauges.push(Gauge::single("kv_watches", help, count() as f64));
         }
         self.inner().metrics.text(&gauges)
     }
 }
 
-fn fill(status: &mut Status, group: &Group, peer_table: &PeerTable) {
+fn fill_from_group(status: &mut Status, group: &Group, peer_table: &PeerTable) {
     let log = group.consensus.log_progress();
     if status.fault.is_none() {
         status.role = group.consensus.role();
@@ -337,8 +337,8 @@ fn fill(status: &mut Status, group: &Group, peer_table: &PeerTable) {
     status.snapshot = log.snapshot;
     status.purged = log.purged;
 
-    // Taken from the image, like the digests, because replicas are compared by index and digest. Raft's
-    // metrics lag behind.
+    // Read the applied index and the digests from the same view of the state, because replicas are compared
+    // by both. Raft's metrics lag behind.
     let image = group.applied_state.image();
     status.applied = image.position();
     // What is applied is committed and in the log, though the metrics may not say so yet.
@@ -371,7 +371,7 @@ fn fill(status: &mut Status, group: &Group, peer_table: &PeerTable) {
 }
 
 /// Adds warnings about slow networks, slow disks and unreachable peers.
-fn warn(status: &mut Status) {
+fn add_warnings(status: &mut Status) {
     let slowest = status
         .peers
         .iter()
@@ -412,8 +412,8 @@ fn warn(status: &mut Status) {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are doubles")]
-fn free_works(image: &Image) -> Gauge {
-    let free = |kind: &WorkKind| {
+fn unassigned_work_gauge(image: &Image) -> Gauge {
+    let series = |kind: &WorkKind| {
         let count = image.unassigned_work(*kind).take(UNASSIGNED_COUNTED_MAX).count();
         (
             format!("kind=\"{}\"", kind.to_string().replace(' ', "_")),
@@ -423,7 +423,7 @@ fn free_works(image: &Image) -> Gauge {
     Gauge {
         name: "free_works",
         help: "Assignments that no worker holds, by kind; the count stops at 100000",
-        values: WorkKind::ALL.iter().map(free).collect(),
+        values: WorkKind::ALL.iter().map(series).collect(),
     }
 }
 
@@ -440,87 +440,87 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
             .collect()
     };
     vec![
-        Gauge::one(
+        Gauge::single(
             "is_leader",
             "1 if this replica is the leader, otherwise 0",
             flag(status.role == Role::Leader),
         ),
-        Gauge::one(
+        Gauge::single(
             "is_ready",
             "1 if this replica is ready, as reported by /readyz, otherwise 0",
             flag(ready),
         ),
-        Gauge::one(
+        Gauge::single(
             "has_leader",
             "1 if this replica knows the current leader, otherwise 0",
             flag(status.leadership.leader.is_some()),
         ),
-        Gauge::one(
+        Gauge::single(
             "term",
             "Highest Raft term that this replica has seen",
             status.leadership.term.0 as f64,
         ),
-        Gauge::one(
+        Gauge::single(
             "log_last_index",
             "Index of the last log entry; -1 if there is none",
             index(status.last_log),
         ),
-        Gauge::one(
+        Gauge::single(
             "log_committed_index",
             "Index of the last entry known to be committed; -1 if there is none",
             index(status.committed),
         ),
-        Gauge::one(
+        Gauge::single(
             "log_applied_index",
             "Index of the last applied entry; -1 if there is none",
             index(status.applied),
         ),
-        Gauge::one(
+        Gauge::single(
             "log_snapshot_index",
             "Index of the last entry in the newest snapshot; -1 if there is none",
             index(status.snapshot),
         ),
-        Gauge::one(
+        Gauge::single(
             "log_flush_p50_seconds",
             "Median duration of recent log flushes",
             status.flush_p50.as_secs_f64(),
         ),
-        Gauge::one(
+        Gauge::single(
             "log_flush_p99_seconds",
             "99th percentile of the duration of recent log flushes",
             status.flush_p99.as_secs_f64(),
         ),
-        Gauge::one(
+        Gauge::single(
             "revision",
             "Current revision of the coordinator metadata",
             status.revision.0 as f64,
         ),
-        Gauge::one(
+        Gauge::single(
             "feature_level",
             "The cluster's feature level",
             f64::from(status.feature_level),
         ),
-        Gauge::one(
+        Gauge::single(
             "collections",
             "Number of collections in all databases",
             status.collections as f64,
         ),
-        Gauge::one(
+        Gauge::single(
             "partitions",
             "Number of partitions in all collections",
             status.partitions as f64,
         ),
-        Gauge::one(
+        Gauge::single(
             "sessions",
             "Number of live worker sessions",
             status.sessions as f64,
         ),
-        Gauge::one(
+        Gauge::single(
             "watchers",
             "Number of metadata watchers on this replica",
             status.watchers as f64,
         ),
-        Gauge::one(
+        Gauge::single(
             "boots",
             "Number of times the data directory has been opened",
             status.boot_count as f64,
@@ -540,7 +540,7 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
             help: "Index of the last entry known to be replicated to the peer; reported by the leader only",
             values: peers(|peer| peer.matched.map(|matched| matched.0 as f64)),
         },
-        Gauge::one(
+        Gauge::single(
             "leader_change_seconds",
             "Duration of the last leader change, as seen by this replica",
             status

@@ -18,7 +18,7 @@ pub(crate) struct AdmissionControl {
 
 /// One admitted write. Dropping it releases its share of the limits.
 pub(crate) struct Permit {
-    _one: OwnedSemaphorePermit,
+    _count: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
 }
 
@@ -38,12 +38,12 @@ impl AdmissionControl {
             return Err(too_large);
         }
         let bytes = u32::try_from(bytes).map_err(|_| too_large)?;
-        let one = Arc::clone(&self.count).try_acquire_owned();
-        let all = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);
-        match (one, all) {
-            (Ok(one), Ok(all)) => Ok(Permit {
-                _one: one,
-                _bytes: all,
+        let count = Arc::clone(&self.count).try_acquire_owned();
+        let size = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);
+        match (count, size) {
+            (Ok(count), Ok(size)) => Ok(Permit {
+                _count: count,
+                _bytes: size,
             }),
             _ => Err(Unavailable::Overloaded { what: self.what }),
         }
@@ -58,9 +58,9 @@ mod tests {
     fn count_and_bytes_are_bounded_and_permits_are_released() {
         let overloaded = Unavailable::Overloaded { what: "tests" };
         let cases = [
-            ("many small ones", 1, PROPOSALS_IN_FLIGHT_MAX),
+            ("many small writes", 1, PROPOSALS_IN_FLIGHT_MAX),
             (
-                "few large ones",
+                "few large writes",
                 PROPOSAL_BYTES_MAX,
                 PROPOSAL_BYTES_IN_FLIGHT_MAX / PROPOSAL_BYTES_MAX,
             ),

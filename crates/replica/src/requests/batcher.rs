@@ -8,7 +8,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use crate::base::unavailable::Unavailable;
 
 /// Batches of writes in flight at once, at the leader and at each follower that forwards. With two, one batch
-/// can be replicated while the other is synced or applied. Reads and lease requests have one.
+/// can be replicated while the other is synced or applied. Reads and lease requests allow one batch.
 pub(crate) const WRITE_BATCHES_IN_FLIGHT_MAX: usize = 2;
 
 /// The end of the queue that requests are added to. Cheap to clone.
@@ -46,7 +46,7 @@ impl<T> BatchQueue<T> {
 }
 
 impl<T> Batches<T> {
-    /// Waits for a request, and takes all that wait. Cancel-safe.
+    /// Waits for a request, and returns all queued requests. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Vec<T> {
         self.next_up_to(usize::MAX).await
     }
@@ -61,7 +61,7 @@ impl<T> Batches<T> {
         batch
     }
 
-    /// Appends the requests that have arrived since to a batch that is about to be retried.
+    /// Appends the queued requests to a batch that is about to be retried.
     pub(crate) fn add_to(&mut self, batch: &mut Vec<T>) {
         let waiting = self.0.len();
         batch.extend(std::iter::from_fn(|| self.0.try_recv().ok()).take(waiting));
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_keep_the_order_and_leave_at_once() {
+    fn batches_keep_the_order_and_are_returned_without_delay() {
         let (queue, mut batches) = batch_queue(64, "tests");
         assert_eq!(batches.next().now_or_never(), None);
         (1..=20).for_each(|request| queue.join(request).unwrap());
@@ -100,7 +100,7 @@ mod tests {
         let overloaded = Unavailable::Overloaded { what: "tests" };
         assert_eq!(queue.join(oneshot::channel().0), Err(overloaded));
         drop(batches);
-        assert!(response.await.is_err(), "dropped with the queue");
+        assert!(response.await.is_err(), "queued requests are dropped");
         assert_eq!(queue.join(oneshot::channel().0), Err(Unavailable::Stopped));
     }
 }

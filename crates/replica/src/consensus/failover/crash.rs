@@ -1,9 +1,10 @@
 //! The fast election: reports a crashed or silent leader to the other voters, and elects when a majority
 //! agrees.
 //!
-//! [`super::failure_reports`] makes the decision. The election is openraft's leadership transfer, started on behalf
-//! of the failed leader: `handle_transfer_leader` ends this replica's lease and, on the candidate, starts an
-//! ordinary election. It does nothing once the vote has changed, so a late decision is harmless.
+//! [`super::failure_reports`] makes the decision.   The election is openraft's leadership transfer, started
+//! on behalf of the failed leader: `handle_transfer_leader` ends the leader lease on this replica and, on the
+//! candidate, starts an ordinary election. It does nothing once the vote has changed, so a late decision is
+//! harmless.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -31,7 +32,7 @@ use crate::consensus::transport::{convert, wire};
 
 /// The chosen candidate has this long to take over. Then the next reporter in the ranking tries, and so on.
 const BACKUP_AFTER: Duration = Duration::from_millis(60);
-/// The pause before an undelivered report is resent, until it expires.
+/// An undelivered report is resent after this pause, until the report expires.
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Another replica's report that the leader has failed.
@@ -58,7 +59,6 @@ pub(crate) struct CrashElection {
 }
 
 impl CrashElection {
-    /// Watches for the leader's failure until `stop`.
     pub(crate) async fn run(self, mut reports: mpsc::Receiver<DownReport>, stop: CancellationToken) {
         let started = Instant::now();
         let mut tally = FailureReports::new(self.me);
@@ -68,7 +68,7 @@ impl CrashElection {
             let waits_until = tally.waits_until().map(|until| started + until);
             tokio::select! {
                 () = changes.changed() => {}
-                () = at(waits_until) => {}
+                () = sleep_until_some(waits_until) => {}
                 Some(received) = reports.recv() => {
                     tracing::debug!(
                         peer = %name_of(&self.raft, received.from),
@@ -105,8 +105,9 @@ impl CrashElection {
         tasks.shutdown().await;
     }
 
-    /// How long a report counts. A suspicion is renewed while the silence lasts. It counts for half of the
-    /// time for which it binds its sender, which leaves the other half for the election.
+    /// How long a report counts. A suspicion is renewed while the silence lasts. Its sender ignores the
+    /// leader lease for `suspicion_min`; the report counts for half of that, which leaves half for the
+    /// election.
     fn valid_for(&self, is_suspicion: bool) -> Duration {
         match is_suspicion {
             true => self.timing.suspicion_min() / 2,
@@ -123,10 +124,10 @@ impl CrashElection {
         tasks: &mut JoinSet<()>,
     ) {
         let has_crashed = self.observed.leader_is_dead(leader_term);
-        let is_bound = self.observed.bound_until(leader_term).is_some();
+        let reported_silent = self.observed.bound_until(leader_term).is_some();
         let boot = self.observed.boot_of(leader_term);
         let Some(boot) = boot.filter(|_| has_crashed || self.observed.is_silent(leader_term)) else {
-            if !is_bound {
+            if !reported_silent {
                 tally.withdraw_ours();
             }
             return;
@@ -135,7 +136,7 @@ impl CrashElection {
         if tally.have_reported(now, leader_term) && !is_new_crash {
             return;
         }
-        if is_new_crash || !(has_crashed || is_bound) {
+        if is_new_crash || !(has_crashed || reported_silent) {
             tracing::info!(
                 leader = %name_of(&self.raft, leader_term.leader),
                 leader_node = leader_term.leader.0,
@@ -189,7 +190,7 @@ impl CrashElection {
             best,
             rank,
         } = decision;
-        // A suspicion that no majority shares is not part of any failover, so it is marked only here.
+        // A suspicion that no majority shares is not part of any failover, so `Detected` is recorded here.
         self.timeline.mark(Step::Detected);
         self.timeline.mark(Step::Witnessed);
         tracing::info!(
@@ -240,7 +241,7 @@ impl CrashElection {
 }
 
 /// Sleeps until `time`, or forever if it is `None`.
-async fn at(time: Option<Instant>) {
+async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
         None => pending().await,

@@ -19,8 +19,8 @@ use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
-/// The threshold is this many times the longest recent gap. A false suspicion is such a gap, so it multiplies
-/// the threshold by at least this.
+/// The threshold is this many times the longest recent gap. The silence behind a false suspicion is a gap
+/// too, so it multiplies the threshold by at least this factor.
 const GAP_FACTOR: u32 = 3;
 /// The weight of a gap halves in this time.
 const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
@@ -75,8 +75,8 @@ impl Detector {
         let weight = 0.5_f64.powf(elapsed.div_duration_f64(GAP_HALF_LIFE));
         self.longest_gap = self.longest_gap.mul_f64(weight);
 
-        // A late tick means that this replica was paused and could not have seen a response. The pause is not
-        // held against the leader, and it raises the threshold (Lifeguard, arXiv 1707.00788).
+        // A late tick means that this replica was paused and could not have seen a response. The pause does
+        // not count as the leader's silence, and it raises the threshold (Lifeguard, arXiv 1707.00788).
         let running = elapsed.min(self.timing.probe_interval());
         self.record_gap(elapsed - running);
 
@@ -93,7 +93,7 @@ impl Detector {
     }
 }
 
-/// A leader process and its last response.
+/// A leader's process (`boot`) and the time of its last response.
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     leader_term: LeaderTerm,
@@ -126,7 +126,7 @@ impl FailureDetector {
                     leader_term.map(|leader_term| (leader_term.leader, self.timing.probe_interval()));
                 self.peer_table.probe_often(probed);
             }
-            // The silence that ends with an election is no gap between one leader's responses.
+            // The silence that ends with an election is not a gap between one leader's responses.
             let heard = leader.filter(|_| !is_new).map(|leader| leader.at);
             let is_silent = detector.tick(Instant::now(), heard);
             self.observed.set_silent(leader_term.filter(|_| is_silent));

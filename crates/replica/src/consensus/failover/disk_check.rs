@@ -30,7 +30,6 @@ const STALL_TIMEOUTS: u32 = 4;
 /// for the sync before its own.
 const FASTER_BY: u32 = 4;
 
-/// The task that watches the leader's disk.
 pub(crate) struct DiskCheck {
     pub(crate) raft: Raft,
     pub(crate) store: Arc<dyn Store>,
@@ -40,7 +39,6 @@ pub(crate) struct DiskCheck {
 }
 
 impl DiskCheck {
-    /// Checks until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         while stop.run_until_cancelled(self.check()).await.is_some() {}
     }
@@ -58,7 +56,7 @@ impl DiskCheck {
                 commit_ms = commit.as_millis(),
                 "the disk is slow, but the other voters' disks are not much faster; keeping the leadership"
             );
-            // The entry is a slow write too, and must not cause the next check.
+            // Pause, because the timed entry is a slow write too and must not trigger the next check.
             return sleep(commit.min(self.stall_limit() * FASTER_BY)).await;
         };
         tracing::error!(
@@ -85,10 +83,10 @@ impl DiskCheck {
         age.filter(|age| *age > self.stall_limit())
     }
 
-    /// `None` if this replica cannot commit, or no longer leads.
+    /// Measures how long a no-op takes to commit. `None` if this replica cannot commit, or no longer leads.
     async fn time_a_commit(&self) -> Option<Duration> {
         let began = Instant::now();
-        // Every release applies this as nothing, and the timestamp leaves log time as it is.
+        // Every release applies this command as a no-op, and timestamp 0 does not advance log time.
         let entry = Command::EvictClients { clients: Vec::new() }.encode(0, None);
         let Submitted::Appended(mut results) = submit(&self.raft, vec![entry]).await else {
             return None;

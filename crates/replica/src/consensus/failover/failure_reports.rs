@@ -1,8 +1,8 @@
 //! Collects reports that the leader has failed, and decides when to elect whom.
 //!
 //! A decision needs unexpired reports about the same leader term from a majority of every voter set,
-//! including this replica's own. It waits briefly for the remaining voters, and is made once until that own
-//! report expires.
+//! including this replica's own. The decision waits briefly for the remaining voters, and is not repeated
+//! until this replica's report expires.
 //!
 //! The reporter with the highest `(last position, node)` becomes the candidate. That is openraft's order of
 //! candidates, so it can win. The others stagger their own attempts by their rank.
@@ -41,7 +41,6 @@ pub(crate) struct Decision {
     pub(crate) rank: usize,
 }
 
-/// One report per voter.
 #[derive(Debug)]
 pub(crate) struct FailureReports {
     me: NodeId,
@@ -116,7 +115,7 @@ impl FailureReports {
             return None;
         }
         let since = waited
-            .filter(|(of, _)| *of == leader_term)
+            .filter(|(term, _)| *term == leader_term)
             .map_or(now, |(_, since)| since);
         let mut voters = voter_sets.iter().flatten();
         let all_reported = voters.all(|voter| *voter == leader_term.leader || reports.contains_key(voter));
@@ -188,7 +187,7 @@ mod tests {
         }
     }
 
-    /// (reporter, leader term, last index, reported at)
+    /// A report: (reporter, leader term, last index, time in ms).
     type Seen = (u64, LeaderTerm, u64, u64);
 
     #[test]
@@ -205,8 +204,8 @@ mod tests {
         let joint = [set(&[1, 2, 9]), set(&[1, 3, 4])];
         let cases: &[(&str, &[BTreeSet<NodeId>], &[Seen], Option<Decision>)] = &[
             ("no reports", &three, &[], None),
-            ("we alone", &three, &[(1, TERM, 5, 0)], None),
-            ("another alone", &three, &[(2, TERM, 5, 0)], None),
+            ("only our report", &three, &[(1, TERM, 5, 0)], None),
+            ("only a peer's report", &three, &[(2, TERM, 5, 0)], None),
             (
                 "both survivors, ours is the longer log",
                 &three,
@@ -220,7 +219,7 @@ mod tests {
                 decision(2, 1),
             ),
             (
-                "equal logs: the larger node",
+                "equal logs: the higher node id wins",
                 &three,
                 &[(1, TERM, 5, 0), (2, TERM, 5, 0)],
                 decision(2, 1),
@@ -269,7 +268,7 @@ mod tests {
                 decision(2, 1),
             ),
             (
-                "we are no voter",
+                "this replica is not a voter",
                 &[set(&[2, 3, 9])],
                 &[(1, TERM, 5, 0), (2, TERM, 5, 0), (3, TERM, 5, 0)],
                 None,
@@ -308,14 +307,14 @@ mod tests {
         };
         let mut reports = three();
         reports.report(ms(22), report(4, 8));
-        let decision = reports.decide(ms(22), TERM, &voters).expect("all are there");
+        let decision = reports.decide(ms(22), TERM, &voters).expect("all reported");
         assert_eq!((decision.best, decision.rank), (NodeId(4), 3));
 
         let mut reports = three();
         assert_eq!(reports.decide(ms(25), TERM, &voters), None);
-        let until = reports.waits_until().expect("it waits");
-        assert_eq!(until, ms(20) + STRAGGLER_TIMEOUT, "since the majority was there");
-        let decision = reports.decide(until, TERM, &voters).expect("one is dead, too");
+        let until = reports.waits_until().expect("the decision waits");
+        assert_eq!(until, ms(20) + STRAGGLER_TIMEOUT, "timed from the third report");
+        let decision = reports.decide(until, TERM, &voters).expect("the wait ended");
         assert_eq!((decision.best, decision.rank), (NodeId(3), 2));
         assert_eq!(reports.waits_until(), None);
     }

@@ -10,7 +10,7 @@
 //! report can therefore cost an election, but never an entry or a stale read (docs/safety.md).
 //!
 //! Two rules limit needless elections. A replica acts only on reports from a majority, including its own
-//! ([`failure_reports`]). A voter sets its leader lease aside only on its own evidence ([`vote_gate`]).
+//! ([`failure_reports`]). A voter ignores the leader lease only on its own evidence ([`vote_gate`]).
 
 pub(crate) mod crash;
 pub(crate) mod detector;

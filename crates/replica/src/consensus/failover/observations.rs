@@ -1,4 +1,4 @@
-//! What this replica has itself observed about the leader. The vote gate and the crash election use it.
+//! Records this replica's own observations of the leader, from which it decides on votes and fast elections.
 //!
 //! A leader counts as dead only if the [`PeerTable`] shows that the process in which it leads has ended. The
 //! crash of an earlier process says nothing about a leader that restarted and was elected again.
@@ -18,14 +18,14 @@ use crate::consensus::term::LeaderTerm;
 
 const TRANSFERS_KEPT: usize = 8;
 
-/// What this replica has seen of the leader.
 #[derive(Debug)]
 pub(crate) struct Observations {
     peer_table: Arc<PeerTable>,
     state: Mutex<State>,
     version: watch::Sender<u64>,
-    /// Until then, this replica votes only on its own evidence. See [`super::vote_gate`].
-    silent_until: Instant,
+    /// Until this time, the replica votes only if it saw the leader fail or transfer. See
+    /// [`super::vote_gate`].
+    no_votes_until: Instant,
     committed: AtomicU64,
 }
 
@@ -41,20 +41,20 @@ struct State {
     died: Option<LeaderTerm>,
     /// The leader that the failure detector suspects now.
     silent: Option<LeaderTerm>,
-    /// The leader that this replica last reported as silent, and until when the report binds it.
+    /// The leader that this replica last reported as silent, and until when it ignores that leader.
     reported_silent: Option<(LeaderTerm, Instant)>,
 }
 
 impl Observations {
-    /// `silence` is one lease period if the replica may have granted a lease before it restarted, and
+    /// `no_votes_for` is one lease period if the replica may have granted a lease before it restarted, and
     /// otherwise zero.
-    pub(crate) fn new(peer_table: Arc<PeerTable>, silence: Duration) -> Arc<Self> {
-        let silent_until = Instant::now() + silence;
+    pub(crate) fn new(peer_table: Arc<PeerTable>, no_votes_for: Duration) -> Arc<Self> {
+        let no_votes_until = Instant::now() + no_votes_for;
         Arc::new(Self {
             peer_table,
             state: Mutex::default(),
             version: watch::Sender::new(0),
-            silent_until,
+            no_votes_until,
             committed: AtomicU64::new(0),
         })
     }
@@ -70,7 +70,7 @@ impl Observations {
         self.committed.fetch_max(index, Ordering::AcqRel);
     }
 
-    /// The highest index of [`Self::leader_committed`].
+    /// The highest index passed to [`Self::leader_committed`].
     pub(crate) fn committed(&self) -> u64 {
         self.committed.load(Ordering::Acquire)
     }
@@ -151,13 +151,13 @@ impl Observations {
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// Until when a report of this leader's silence binds this replica, if one does.
+    /// Until when this replica ignores this leader, because it has reported the leader as silent.
     pub(crate) fn bound_until(&self, leader_term: LeaderTerm) -> Option<Instant> {
-        let (of, until) = self.state().reported_silent?;
-        (of == leader_term && until > Instant::now()).then_some(until)
+        let (reported, until) = self.state().reported_silent?;
+        (reported == leader_term && until > Instant::now()).then_some(until)
     }
 
-    /// The newest leader that crashed, or whose reported silence still binds this replica.
+    /// The newest leader that crashed, or that this replica still ignores after reporting it as silent.
     pub(crate) fn failed(&self) -> Option<LeaderTerm> {
         let state = self.state();
         let silent = state.reported_silent.filter(|(_, until)| *until > Instant::now());
@@ -209,11 +209,10 @@ impl Observations {
                 self.leader_is_dead(leader_term) || self.bound_until(leader_term).is_some()
             }),
             transfer: follows.and_then(|leader_term| self.transfer_of(leader_term)),
-            silence_left: self.silent_until.saturating_duration_since(Instant::now()),
+            no_votes_for: self.no_votes_until.saturating_duration_since(Instant::now()),
         }
     }
 
-    /// Subscribes to all later changes.
     pub(crate) fn subscribe(&self) -> Changes {
         let mut changes = Changes {
             peer_table: self.peer_table.subscribe(),
@@ -314,7 +313,7 @@ mod tests {
         observed.record_append(OLD, BootId(1));
         tokio::time::advance(Duration::from_secs(9)).await;
         assert_eq!(observed.silence_of(OLD), Some(Duration::from_secs(9)));
-        assert_eq!(observed.silence_of(NEW), None, "elected, and not heard of yet");
+        assert_eq!(observed.silence_of(NEW), None, "the new term sent no append");
     }
 
     #[tokio::test]
@@ -326,7 +325,7 @@ mod tests {
         assert_eq!(
             observed.voter_state(Some(NEW)).transfer,
             None,
-            "that was from an earlier term"
+            "the transfers were in an earlier term"
         );
         observed.transfer_seen(NEW, NodeId(3));
         assert_eq!(observed.transfer_of(OLD), Some(NodeId(2)));
@@ -334,20 +333,20 @@ mod tests {
         assert_eq!(
             observed.transfer_by(NodeId(2)),
             None,
-            "those were another leader's"
+            "node 2 started no transfer"
         );
         (0..TRANSFERS_KEPT).for_each(|_| observed.transfer_seen(NEW, NodeId(3)));
         assert_eq!(observed.transfer_of(OLD), None, "old transfers are dropped");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_silence_after_boot_ends() {
+    async fn the_period_without_votes_after_a_restart_ends() {
         let observed = Observations::new(PeerTable::new(), Duration::from_millis(600));
         assert_eq!(
-            observed.voter_state(None).silence_left,
+            observed.voter_state(None).no_votes_for,
             Duration::from_millis(600)
         );
         tokio::time::advance(Duration::from_millis(600)).await;
-        assert_eq!(observed.voter_state(None).silence_left, Duration::ZERO);
+        assert_eq!(observed.voter_state(None).no_votes_for, Duration::ZERO);
     }
 }

@@ -18,7 +18,6 @@ use crate::base::profile::Timing;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::leader_term_of;
 
-/// The task that watches the leader's acknowledgements.
 pub(crate) struct QuorumCheck {
     pub(crate) raft: Raft,
     pub(crate) observed: Arc<Observations>,
@@ -28,7 +27,6 @@ pub(crate) struct QuorumCheck {
 }
 
 impl QuorumCheck {
-    /// Checks until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut leading_since = None;
         let mut ticks = interval(self.timing.heartbeat);
@@ -67,7 +65,8 @@ impl QuorumCheck {
         }
     }
 
-    /// A transfer stops the heartbeats for good, and its target may still need entries.
+    /// Replication must not pause during a transfer: heartbeats have stopped, but the target may need
+    /// entries.
     fn is_transferring(&self) -> bool {
         let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
         leader_term.is_some_and(|leader_term| self.observed.transfer_of(leader_term).is_some())

@@ -9,7 +9,6 @@ use quorate_host::Clock;
 
 use crate::base::leadership::Step;
 
-/// The steps of the current or most recent failover.
 pub(crate) struct Timeline {
     clock: Arc<dyn Clock>,
     steps: Mutex<Vec<(Step, u64)>>,

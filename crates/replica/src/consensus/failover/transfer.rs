@@ -119,7 +119,6 @@ impl TransferTask {
         )
     }
 
-    /// Serves requests until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         loop {
             let request = tokio::select! {
@@ -220,7 +219,7 @@ impl TransferTask {
             .collect()
     }
 
-    /// The linked voters, best first: those that are nearly caught up, then by matched index.
+    /// The connected voters, best first: those that are nearly caught up, then by matched index.
     fn candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);

@@ -22,22 +22,19 @@ use crate::consensus::term::LeaderTerm;
 pub(crate) struct VoterState {
     /// The leader term that this voter's vote is for, when it is a committed one.
     pub(crate) follows: Option<LeaderTerm>,
-    /// It has seen that leader crash, or has reported it as silent.
+    /// This voter has seen that leader crash, or has reported it as silent.
     pub(crate) leader_has_failed: bool,
     /// The target of that leader's transfer, if this voter received or started one.
     pub(crate) transfer: Option<NodeId>,
     /// The rest of the period after a restart in which no vote is granted, or zero.
-    pub(crate) silence_left: Duration,
+    pub(crate) no_votes_for: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoteDecision {
-    /// Pass it to Raft, with this value of the flag.
-    Pass {
-        /// Whether Raft ignores the current leader's lease.
-        bypass_lease: bool,
-    },
-    /// Reject it without passing it to Raft.
+    /// Hand the request to Raft, which ignores the leader's lease if `bypass_lease` is set.
+    Pass { bypass_lease: bool },
+    /// Reject the request without involving Raft.
     Reject,
 }
 
@@ -48,7 +45,7 @@ pub(crate) fn decide(voter: &VoterState, candidate: NodeId, asks_bypass: bool) -
         return VoteDecision::Pass { bypass_lease };
     });
     let may_bypass = may_bypass_lease(voter, candidate);
-    if voter.silence_left > Duration::ZERO && !may_bypass {
+    if voter.no_votes_for > Duration::ZERO && !may_bypass {
         return VoteDecision::Reject;
     }
     VoteDecision::Pass {
@@ -77,21 +74,21 @@ mod tests {
         #[test]
         fn trusting_the_candidate_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, which_reports_count));
+            let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, bypass_needs_own_evidence));
             assert!(result.is_err());
         }
     }
 
     #[test]
-    fn which_reports_count() {
+    fn bypass_needs_own_evidence() {
         let idle = VoterState {
             follows: Some(LEADER_TERM),
             leader_has_failed: false,
             transfer: None,
-            silence_left: Duration::ZERO,
+            no_votes_for: Duration::ZERO,
         };
         let booted = VoterState {
-            silence_left: Duration::from_millis(1),
+            no_votes_for: Duration::from_millis(1),
             ..idle
         };
         let dead = |base: VoterState| VoterState {
@@ -113,9 +110,9 @@ mod tests {
                 false,
                 pass(false),
             ),
-            ("our leader's transfer to it", transfer(idle, 2), true, pass(true)),
+            ("transfer to the candidate", transfer(idle, 2), true, pass(true)),
             (
-                "our leader's transfer to another",
+                "transfer to another node",
                 transfer(idle, 3),
                 true,
                 pass(false),

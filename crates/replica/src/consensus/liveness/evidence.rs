@@ -23,7 +23,7 @@ enum Link {
     /// No process of the peer has been reached, or the last one is dead.
     #[default]
     None,
-    /// This process sent its hello from this address.
+    /// The link is up: this process completed the handshake at this address.
     Up(BootId, SocketAddr),
     /// The link to this process broke, and the cause is not known yet.
     Broken(BootId, SocketAddr),
@@ -31,7 +31,7 @@ enum Link {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LinkEvent {
-    /// This process sent its hello from this address.
+    /// A process, identified by its boot id, completed the handshake at this address.
     Hello(BootId, SocketAddr),
     /// The established link ended: end of file, reset, or no echo.
     Disconnected,
@@ -51,7 +51,6 @@ pub(crate) enum Change {
 }
 
 impl Evidence {
-    /// Updates the state with an event.
     pub(crate) fn observe(&mut self, event: LinkEvent) -> Option<Change> {
         self.lacks_response = event == LinkEvent::Unanswered;
         match event {
@@ -165,7 +164,7 @@ mod tests {
         let (here, elsewhere) = (here(), elsewhere());
         let cases: &[(&str, &[LinkEvent], &[Option<Change>], Option<BootId>)] = &[
             (
-                "a refusal before any meeting proves nothing",
+                "a refusal before any link proves nothing",
                 &[Refused(here)],
                 &[None],
                 None,
@@ -231,7 +230,7 @@ mod tests {
                 Some(A),
             ),
             (
-                "the successor dies, too",
+                "the restarted process dies too",
                 &[
                     Hello(A, here),
                     Disconnected,

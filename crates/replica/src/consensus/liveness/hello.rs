@@ -11,7 +11,6 @@ use tokio::io::AsyncWriteExt;
 
 use super::Identity;
 
-/// First bytes of every hello.
 pub(super) const MAGIC: [u8; 8] = *b"QUORLIVE";
 const VERSION: u32 = 1;
 pub(crate) const HELLO_BYTES: usize = 64;
@@ -20,10 +19,8 @@ pub(crate) const FRAME_BYTES: usize = 9;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
-    /// The connection uses another protocol.
     #[error("the connection does not start with a liveness handshake")]
     Magic,
-    /// The peer uses another protocol version.
     #[error("the peer uses version {0} of the liveness protocol, but this replica uses version {VERSION}")]
     Version(u32),
     /// The hello is damaged, or not from Quorate.
@@ -40,8 +37,8 @@ pub(crate) enum Frame {
     Echo(u64),
 }
 
-/// Writes a hello: magic 8, version 4, feature level 4, cluster 16, node 8, boot 16, zero 4, CRC of all that
-/// 4.
+/// Encodes a hello. Field sizes in bytes: magic 8, version 4, feature level 4, cluster id 16, node id 8, boot
+/// id 16, zeros 4, and a CRC of the preceding bytes 4.
 pub(crate) fn encode_hello(identity: &Identity) -> [u8; HELLO_BYTES] {
     let mut bytes = [0; HELLO_BYTES];
     bytes[..8].copy_from_slice(&MAGIC);
@@ -56,22 +53,22 @@ pub(crate) fn encode_hello(identity: &Identity) -> [u8; HELLO_BYTES] {
 }
 
 pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloError> {
-    let word = |at: usize| u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+    let u32_at = |at: usize| u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes[..8] != MAGIC {
         return Err(HelloError::Magic);
     }
-    if word(8) != VERSION {
-        return Err(HelloError::Version(word(8)));
+    if u32_at(8) != VERSION {
+        return Err(HelloError::Version(u32_at(8)));
     }
-    if word(60) != crc32fast::hash(&bytes[..60]) {
+    if u32_at(60) != crc32fast::hash(&bytes[..60]) {
         return Err(HelloError::Checksum);
     }
-    let wide = |at: usize| u128::from_be_bytes(std::array::from_fn(|i| bytes[at + i]));
+    let u128_at = |at: usize| u128::from_be_bytes(std::array::from_fn(|i| bytes[at + i]));
     Ok(Identity {
-        feature_level_max: word(12),
-        cluster: ClusterId(wide(16)),
+        feature_level_max: u32_at(12),
+        cluster: ClusterId(u128_at(16)),
         node: NodeId(u64::from_be_bytes(std::array::from_fn(|i| bytes[32 + i]))),
-        boot: BootId(wide(40)),
+        boot: BootId(u128_at(40)),
     })
 }
 
@@ -96,7 +93,6 @@ pub(crate) fn decode_frame(bytes: &[u8; FRAME_BYTES]) -> Option<Frame> {
     }
 }
 
-/// Writes `bytes` and flushes them.
 pub(crate) async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await

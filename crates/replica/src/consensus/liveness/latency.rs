@@ -13,11 +13,10 @@ use tokio::time::{Instant, timeout};
 
 /// The fastest of this many dials counts, so that a brief overload is not taken for distance.
 const DIALS: usize = 3;
-/// A host that has not responded within this time is not measured.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The longest round trip to any of these `host:port` addresses, or zero if none responds.
-pub(crate) async fn farthest(network: &dyn Network, addresses: impl Iterator<Item = &str>) -> Duration {
+pub(crate) async fn max_round_trip(network: &dyn Network, addresses: impl Iterator<Item = &str>) -> Duration {
     let round_trips = join_all(addresses.map(|address| round_trip(network, address))).await;
     round_trips.into_iter().flatten().max().unwrap_or_default()
 }
@@ -93,10 +92,10 @@ mod tests {
             Some(io::ErrorKind::ConnectionRefused),
             Some(io::ErrorKind::HostUnreachable),
         );
-        // Delays are taken from the end.
+        // (case, hosts, expected round trip, expected duration). Each host's delays are used in reverse.
         let cases: &[(&str, &[Machine], u64, u64)] = &[
             ("no peers", &[], 0, 0),
-            ("one", &[("127.0.0.1:1", &[4, 4, 4], None)], 4, 12),
+            ("one peer", &[("127.0.0.1:1", &[4, 4, 4], None)], 4, 12),
             (
                 "nothing listens there yet",
                 &[("127.0.0.1:1", &[4, 4, 4], refused)],
@@ -105,7 +104,7 @@ mod tests {
             ),
             ("one slow dial", &[("127.0.0.1:1", &[2, 2, 90], None)], 2, 94),
             (
-                "the farther one",
+                "the farther of two hosts counts",
                 &[
                     ("127.0.0.1:1", &[1, 1, 1], None),
                     ("127.0.0.1:2", &[30, 30, 30], refused),
@@ -114,7 +113,7 @@ mod tests {
                 90,
             ),
             (
-                "one that is switched off",
+                "a host that is switched off is ignored",
                 &[("127.0.0.1:1", &[1, 1, 1], None), ("127.0.0.1:2", &[], None)],
                 1,
                 250,
@@ -135,8 +134,8 @@ mod tests {
             });
             let network = Machines(Mutex::new(dials.collect()));
             let began = Instant::now();
-            let farthest = farthest(&network, machines.iter().map(|(address, ..)| *address)).await;
-            assert_eq!(farthest, Duration::from_millis(*want_ms), "{name}");
+            let measured = max_round_trip(&network, machines.iter().map(|(address, ..)| *address)).await;
+            assert_eq!(measured, Duration::from_millis(*want_ms), "{name}");
             assert_eq!(began.elapsed(), Duration::from_millis(*within_ms), "{name}");
         }
     }

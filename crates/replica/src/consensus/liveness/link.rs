@@ -32,8 +32,9 @@ const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 const DIAL_TIMEOUT_AFTER_BREAK: Duration = Duration::from_millis(10);
 /// The round trips added to that timeout: one for the connection, one for the handshake, and a margin.
 const ROUND_TRIPS_AFTER_BREAK: u32 = 4;
-/// Shortest and longest wait between two rounds of dialling.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
+/// The bounds of the pause between two rounds of dialling.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Maintains the link to `peer` until `stop`. If its address in `members` changes, an established link stays,
 /// and the next one uses the new address.
@@ -71,20 +72,19 @@ struct Link {
 
 impl Link {
     async fn run(&mut self) {
-        let (mut pause, mut dial_timeout) = (PAUSE.0, DIAL_TIMEOUT);
+        let (mut pause, mut dial_timeout) = (PAUSE_MIN, DIAL_TIMEOUT);
         loop {
             if self.round(dial_timeout).await {
                 // An established link broke. Redial at once to find out why.
-                (pause, dial_timeout) = (PAUSE.0, self.first_dial_timeout());
+                (pause, dial_timeout) = (PAUSE_MIN, self.first_dial_timeout());
                 continue;
             }
             sleep(pause.mul_f64(0.5 + entropy::random_fraction())).await;
-            pause = (pause * 2).min(PAUSE.1);
+            pause = (pause * 2).min(PAUSE_MAX);
             dial_timeout = (dial_timeout * 2).min(DIAL_TIMEOUT);
         }
     }
 
-    /// How long the first dial after a break may take.
     fn first_dial_timeout(&self) -> Duration {
         let round_trip = self
             .peer_table
@@ -95,7 +95,8 @@ impl Link {
     }
 
     /// Tries each address once, for at most `dial_timeout`. Returns true if a link was established and has
-    /// ended. Hints come last, so that a host name that works is never bypassed.
+    /// ended. Hints (unverified IP addresses of the peer) come last, so that a host name that works is never
+    /// bypassed.
     async fn round(&mut self, dial_timeout: Duration) -> bool {
         let broken = self.peer_table.dial_first(self.peer.node);
         if let Some(address) = broken
@@ -186,9 +187,8 @@ impl Link {
         true
     }
 
-    /// Keeps an established link until it ends.
     async fn serve(&self, stream: Stream, theirs: Identity, address: SocketAddr) {
-        // Before the hello is recorded, because that opens the other connections.
+        // Mark the address as verified first, because recording the hello opens the gRPC connections.
         let _verified = self.peer_table.locations.verify(&self.peer, address);
         self.peer_table
             .feature_level(self.peer.node, theirs.feature_level_max);

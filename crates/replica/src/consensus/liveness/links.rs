@@ -19,7 +19,6 @@ use super::peer_table::PeerTable;
 use crate::consensus::raft::instance::Raft;
 use crate::consensus::transport::peers::Peers;
 
-/// The task that starts and stops the liveness links as members change.
 pub(crate) struct Links {
     pub(crate) me: Identity,
     pub(crate) raft: Raft,
@@ -30,7 +29,6 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Maintains the links until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut links: BTreeMap<NodeId, CancellationToken> = BTreeMap::new();
@@ -57,16 +55,16 @@ impl Links {
         tasks: &mut JoinSet<()>,
         stop: &CancellationToken,
     ) {
-        links.retain(|node, end| {
+        links.retain(|node, stop_link| {
             let stays = members.iter().any(|member| member.node == *node);
             if !stays {
-                end.cancel();
+                stop_link.cancel();
             }
             stays
         });
         for member in members.iter().filter(|member| member.node != self.me.node) {
             links.entry(member.node).or_insert_with(|| {
-                let end = stop.child_token();
+                let stop_link = stop.child_token();
                 let (network, peer_table) = (Arc::clone(&self.network), Arc::clone(&self.peer_table));
                 let (peer, members) = (member.clone(), self.members.clone());
                 tasks.spawn(keep_link(
@@ -75,9 +73,9 @@ impl Links {
                     self.me,
                     network,
                     peer_table,
-                    end.clone(),
+                    stop_link.clone(),
                 ));
-                end
+                stop_link
             });
         }
     }
@@ -89,12 +87,12 @@ impl Links {
         up: &mut BTreeSet<BootId>,
         tasks: &mut JoinSet<()>,
     ) {
-        let mut now = BTreeSet::new();
+        let mut linked_now = BTreeSet::new();
         for member in members {
             let Some(boot) = self.peer_table.peer(member.node).linked else {
                 continue;
             };
-            now.insert(boot);
+            linked_now.insert(boot);
             if up.contains(&boot) {
                 continue;
             }
@@ -104,6 +102,6 @@ impl Links {
             }
             tasks.spawn(Arc::clone(&self.peers).connect(member.clone()));
         }
-        *up = now;
+        *up = linked_now;
     }
 }

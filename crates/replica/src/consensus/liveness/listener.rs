@@ -27,8 +27,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection without a probe for this long is closed, because its other end has gone without closing it.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Is called with each member that connects while this replica has no cluster, and the source of its
-/// connection.
+/// A callback for each member that connects before this replica has a cluster. It gets the member's identity
+/// and source IP address.
 pub(crate) type OnEarlyDial = Arc<dyn Fn(Identity, Option<IpAddr>) + Send + Sync>;
 
 /// Accepts links until `stop`. While `me` is `None`, because the replica has no cluster yet, hellos get no
@@ -109,7 +109,7 @@ async fn serve_link(
     let _open = peer_table.open(theirs.boot);
     let mut frame = [0; FRAME_BYTES];
     while let Ok(Ok(_)) = timeout(SILENCE_MAX, stream.read_exact(&mut frame)).await {
-        // The first probe follows the hello at once, and later ones keep the hint from expiring.
+        // Record the source as a possible address of the peer. Each probe renews this hint.
         if let Some(source) = source {
             peer_table.locations.hint(theirs.node, source);
         }

@@ -1,4 +1,4 @@
-//! Collects hints for peers that have no liveness link and whose host names may be stale.
+//! Collects hints (possible IP addresses) for unconnected peers whose DNS records may be stale.
 //!
 //! Two pods that were replaced one after the other cannot dial each other, so neither learns from a
 //! connection where the other is. They ask the peers that they do reach. A pod that reaches none tries all
@@ -21,7 +21,6 @@ use crate::consensus::transport::wire;
 /// The pause between two rounds, and the timeout of each request.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The task that collects hints.
 pub(crate) struct Locator {
     pub(crate) me: NodeId,
     /// The domain of the StatefulSet's headless Service.
@@ -47,22 +46,22 @@ impl Locator {
 
     async fn round(&self) {
         let members = self.members.borrow().clone();
-        let (linked, mut lost): (Vec<_>, Vec<_>) = members
+        let (linked, mut unlinked): (Vec<_>, Vec<_>) = members
             .into_iter()
             .filter(|member| member.node != self.me)
             .partition(|member| self.peer_table.peer(member.node).linked.is_some());
-        lost.retain(|member| host_name(&member.liveness_address).is_some());
-        if lost.is_empty() {
+        unlinked.retain(|member| host_name(&member.liveness_address).is_some());
+        if unlinked.is_empty() {
             return;
         }
         if linked.is_empty() {
-            self.resolve_service(&lost).await;
+            self.resolve_service(&unlinked).await;
         } else {
             join_all(linked.iter().map(|member| self.locate(member))).await;
         }
     }
 
-    /// Takes the addresses that `member` has verified as hints.
+    /// Asks `member` at which addresses it reaches its peers, and records them as hints.
     async fn locate(&self, member: &Member) {
         let Ok(peer) = self.peers.get(member) else {
             return;
@@ -81,7 +80,7 @@ impl Locator {
         }
     }
 
-    async fn resolve_service(&self, lost: &[Member]) {
+    async fn resolve_service(&self, unlinked: &[Member]) {
         let Some(domain) = &self.peers_dns else {
             return;
         };
@@ -90,7 +89,7 @@ impl Locator {
             return;
         };
         for pod in pods {
-            for member in lost {
+            for member in unlinked {
                 self.peer_table.locations.hint(member.node, pod.ip());
             }
         }

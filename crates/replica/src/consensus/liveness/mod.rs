@@ -27,6 +27,7 @@ use quorate_types::{BootId, ClusterId, NodeId};
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
+    /// A random id of this process.
     pub(crate) boot: BootId,
     /// The highest feature level that this binary supports. The leader uses it to raise the cluster's level.
     pub(crate) feature_level_max: u32,

@@ -1,5 +1,5 @@
-//! What the liveness links know about each peer, and which peer processes have connections open to this
-//! replica.
+//! Records the state of the liveness link to each peer, and which peer processes (identified by `BootId`)
+//! have connections open to this replica.
 //!
 //! [`PeerTable::is_dead`] needs both: evidence from our own link, and no open connection from that process.
 //! Without the second rule, a firewall that rejects new connections to a live leader would look like its
@@ -19,7 +19,7 @@ use crate::consensus::transport::stored_indexes::StoredIndexes;
 
 /// Round trips that are kept for one peer: enough for a median that follows the network within a minute.
 const ROUND_TRIPS: usize = 64;
-/// A process counts as live for this long after a probe that it responded to was sent: two probe intervals.
+/// A process counts as live until its last echoed probe is this old, which is two probe intervals.
 pub(crate) const LIVE_FOR: Duration = Duration::from_secs(1);
 
 /// What this replica knows about its peers. Shared by the links, the listener, the peer service and the
@@ -83,7 +83,6 @@ impl PeerTable {
         self.version.subscribe()
     }
 
-    /// Records an event of the link to `peer`.
     pub(crate) fn observe(&self, peer: NodeId, event: LinkEvent) -> Option<Change> {
         let change = self
             .state()
@@ -114,8 +113,8 @@ impl PeerTable {
 
     /// When the process `boot` of `peer` last responded to a probe.
     pub(crate) fn last_echo(&self, peer: NodeId, boot: BootId) -> Option<Instant> {
-        let (of, at) = self.state().peers.get(&peer)?.last_echo?;
-        (of == boot).then_some(at)
+        let (echoed_by, at) = self.state().peers.get(&peer)?.last_echo?;
+        (echoed_by == boot).then_some(at)
     }
 
     /// The process of `peer` that is linked and responds to probes. It was running at some time within the
@@ -133,7 +132,7 @@ impl PeerTable {
         self.probed.send_replace(peer);
     }
 
-    /// Follows [`Self::probe_often`].
+    /// Subscribes to the value set by [`Self::probe_often`].
     pub(crate) fn probed(&self) -> watch::Receiver<Option<(NodeId, Duration)>> {
         self.probed.subscribe()
     }

@@ -15,13 +15,13 @@ use tokio::time::timeout;
 use super::hello::MAGIC;
 use crate::base::config::Listeners;
 
-/// Connections that have not sent their first bytes, or that the peer service has not accepted. More are
-/// closed.
+/// The limit on connections that have not sent their first bytes, or that the peer service has not accepted
+/// yet. Further connections are closed.
 const PENDING_MAX: usize = 256;
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Listeners {
-    /// Takes both kinds of connection from one listener.
+    /// Splits one listener into a liveness listener and a peer listener.
     #[must_use]
     pub fn shared(listener: Listener) -> Self {
         let (peers, connections) = mpsc::channel(PENDING_MAX);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_arrive_whole_and_a_silent_one_delays_none() {
+    async fn connections_arrive_whole_and_an_idle_connection_delays_no_other() {
         let Listeners {
             mut liveness,
             mut peer,

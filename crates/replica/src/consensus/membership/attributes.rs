@@ -1,6 +1,7 @@
 //! Decides how a member's name, client address and liveness address follow its configuration. No I/O.
 //!
-//! The peer address never does, because it distinguishes a member from a copy of its data directory.
+//! The peer address never changes this way, because it distinguishes a member from a copy of its data
+//! directory.
 
 use quorate_types::Member;
 
@@ -8,7 +9,7 @@ use super::MemberError;
 use super::plan::View;
 use crate::base::config::MemberConfig;
 
-/// The entry that a replica with this configuration should have in place of `stored`.
+/// Returns the membership record `stored`, updated from the replica's configuration.
 pub(crate) fn wanted(stored: &Member, configured: &MemberConfig, etcd_membership: bool) -> Member {
     let mut wanted = stored.clone();
     wanted.name.clone_from(&configured.name);
@@ -33,7 +34,7 @@ pub(crate) fn needs_write(view: &View, wanted: &Member) -> Result<bool, MemberEr
     if stored.peer_address != wanted.peer_address || stored.incarnation != wanted.incarnation {
         return Err(MemberError::Busy);
     }
-    // The leader would take a learner for the replacement of the voter with its name.
+    // Reject a duplicate name: the leader would mistake a learner for the same-named voter's replacement.
     if stored.name != wanted.name && view.members.values().any(|other| other.name == wanted.name) {
         return Err(MemberError::Address(format!(
             "another member is named {}",
@@ -49,7 +50,7 @@ mod tests {
 
     use super::*;
 
-    /// From the name, and the peer, liveness and client addresses.
+    /// Parses "NAME PEER_ADDRESS LIVENESS_ADDRESS CLIENT_ADDRESS".
     fn member(node: u64, text: &str) -> Member {
         let fields: Vec<_> = text.split(' ').collect();
         Member {

@@ -26,8 +26,8 @@ use crate::consensus::transport::wire;
 
 /// The pause between two rounds of requests, and their timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// From this uptime on, another live process cannot be this one's predecessor. The margin allows for clock
-/// rates.
+/// After this uptime, another process that peers see as live cannot be this replica's previous run. The
+/// margin allows for clock drift.
 const PREDECESSOR_GONE_AFTER: Duration = LIVE_FOR.saturating_mul(2);
 
 /// Why a replica must not take part in its cluster.
@@ -54,11 +54,10 @@ impl From<Copied> for Fault {
     }
 }
 
-/// What the peers' records show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Finding {
     NoCopy,
-    /// A peer has just heard from another process, which may be this one's predecessor.
+    /// A peer has just heard from another process, which may be this replica's previous run.
     Undecided,
     Copy(Copied),
 }
@@ -95,7 +94,7 @@ impl CopyCheck {
             .map_or(Finding::NoCopy, Finding::Copy)
     }
 
-    /// Checks the log against this replica's stored index, as a peer knows it.
+    /// Checks that the log includes `stored_index`, the last entry that a peer knows this replica has synced.
     pub(crate) fn rolled_back(&self, stored_index: Index) -> Option<Copied> {
         // A received snapshot is stored before the log is moved up to it.
         let snapshot = self.store.snapshot().and_then(|snapshot| snapshot.meta.last);
@@ -151,8 +150,8 @@ impl CopyCheckTask {
         }
     }
 
-    /// A link breaks when its member stops, so the index is current before the leader calls that member's
-    /// next process.
+    /// Records the stored indexes whenever a liveness link changes. A link breaks when its member stops, so
+    /// that member's index is current before the leader calls it after its restart.
     async fn record_on_link_changes(&self) {
         let mut links = self.check.peer_table.subscribe();
         while links.changed().await.is_ok() {

@@ -88,7 +88,6 @@ fn to_rejection(error: MemberError) -> wire::MembersRefused {
     use wire::members_refused::Why;
     let blank = wire::Blank {};
     let why = match error {
-        // The responder is stopping, not the caller, which only needs to try another replica.
         MemberError::NotLeader | MemberError::Stopped => Why::NotLeader(blank),
         MemberError::NotMember(node) => Why::NotMember(node.0),
         MemberError::RunsAlready { name, node } => Why::RunsAlready(wire::RunsAlready {
@@ -173,8 +172,8 @@ mod tests {
 
     #[test]
     fn change_results_round_trip() {
-        let risk = |whose| MemberError::QuorumAtRisk {
-            whose,
+        let risk = |voter_set| MemberError::QuorumAtRisk {
+            whose: voter_set,
             voters: 5,
             reachable: 2,
             needed: 3,
@@ -202,14 +201,14 @@ mod tests {
             Err(MemberError::OutcomeUnknown),
         ];
         for outcome in cases {
-            let read = from_changed(to_changed(outcome.clone())).expect("complete");
+            let read = from_changed(to_changed(outcome.clone())).expect("decodes");
             assert_eq!(read, outcome);
         }
-        let stopping = from_changed(to_changed(Err(MemberError::Stopped))).expect("complete");
+        let stopping = from_changed(to_changed(Err(MemberError::Stopped))).expect("decodes");
         assert_eq!(
             stopping,
             Err(MemberError::NotLeader),
-            "the caller is not the one that stops"
+            "a stopping leader is reported as not the leader"
         );
     }
 
@@ -222,7 +221,7 @@ mod tests {
             force: true,
             relocate: None,
         };
-        let to = |address: &str| MemberChange {
+        let move_to = |address: &str| MemberChange {
             relocate: Some(Relocation {
                 node: NodeId(2),
                 peer_address: address.to_owned(),
@@ -233,15 +232,15 @@ mod tests {
             change(0..0, 0..0),
             change(4..6, 1..2),
             change(0..64, 0..64),
-            to("a:1"),
+            move_to("a:1"),
         ] {
             assert_eq!(from_change(to_change(&good)).expect("a change"), good);
         }
         for bad in [
             change(0..65, 0..0),
             change(0..0, 0..65),
-            to(""),
-            to(&"a:1".repeat(100)),
+            move_to(""),
+            move_to(&"a:1".repeat(100)),
         ] {
             assert!(from_change(to_change(&bad)).is_err(), "{bad:?}");
         }

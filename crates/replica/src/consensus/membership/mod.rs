@@ -4,8 +4,8 @@
 //!   A wiped data directory is a new replica.
 //! - While authentication is on, a replica joins only with the name and peer address of a member, or after
 //!   root has added it.
-//! - A replica with etcd's rules joins only after it was added, or in place of the member with its name and
-//!   peer address.
+//! - A replica with `etcd_membership` joins only after it was added, or in place of the member with its name
+//!   and peer address.
 //! - Voters change through a joint configuration, one change at a time. If no reachable voter stays, one
 //!   learner is promoted first, so that it can take over from the leader.
 //! - A change that could leave the cluster without a majority is rejected before anything is written.
@@ -35,7 +35,7 @@ pub(crate) const FUTURE: &str = "future";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Applicant {
     member: Member,
-    /// It may join only if an operator has added it.
+    /// The applicant may join only if an operator has added it.
     pub(crate) must_be_added: bool,
 }
 
@@ -56,7 +56,7 @@ impl Applicant {
         self.member.incarnation
     }
 
-    /// The member that it becomes.
+    /// The member that the applicant becomes under id `node`.
     pub(crate) fn member(&self, node: NodeId) -> Member {
         Member {
             node,
@@ -146,7 +146,7 @@ pub enum MemberError {
          the others first"
     )]
     QuorumAtRisk {
-        /// `present` or `future`.
+        /// Which voter set: `present` (before the change) or `future` (after it).
         whose: &'static str,
         /// The number of voters in that set.
         voters: usize,

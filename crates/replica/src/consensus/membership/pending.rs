@@ -46,9 +46,9 @@ pub(crate) fn authorize(
 /// The leader's next step for a pending member that has started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// It has caught up and is to vote.
+    /// The member has caught up, so promote it.
     Promote(MemberChange),
-    /// It has the role that it was added for, so its row is removed.
+    /// The member has the role that it was added for, so delete its pending record.
     Complete(NodeId),
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progres
         }
         let promotion = MemberChange {
             promote: BTreeSet::from([node]),
-            // etcd's clients add voters one at a time.
+            // Allow an even number of voters, because etcd's clients add them one at a time.
             force: true,
             ..MemberChange::default()
         };
@@ -69,8 +69,8 @@ pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progres
     })
 }
 
-/// The pending members to remove before `leaving` are removed. Otherwise another replica could join under the
-/// same node id.
+/// The pending records to delete before the members in `leaving` are removed. Otherwise another replica could
+/// join under the same node id.
 pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let leaves = |pending: &&PendingMember| {
         leaving.contains(&pending.node) || started(view, pending).is_some_and(|node| leaving.contains(&node))
@@ -187,7 +187,7 @@ mod tests {
         assert!(promotes_b(progress(&view(), &voter)));
         assert!(
             promotes_b(progress(&view(), &[pending(7, "", "b:1", true)])),
-            "it joined under another id"
+            "b joined under another node id"
         );
         assert_eq!(progress(&view(), &[pending(7, "", "c:1", true)]), None);
 

@@ -12,6 +12,7 @@ use super::{Applicant, FUTURE, MemberChange, MemberError, PRESENT};
 /// change of voters does not wait for it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// The leader's view of the membership and of replication.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The leader.
@@ -20,6 +21,7 @@ pub(crate) struct View {
     pub(crate) voters: BTreeSet<NodeId>,
     /// All members, voters and learners.
     pub(crate) members: BTreeMap<NodeId, Member>,
+    /// The leader's last log index.
     pub(crate) last: u64,
     /// The last index that each other member is known to have.
     pub(crate) matched: BTreeMap<NodeId, u64>,
@@ -59,10 +61,10 @@ impl View {
     }
 }
 
-/// What to do for an applicant.
+/// How to handle a replica that asks to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It is a member already.
+    /// The applicant is a member already.
     Member(NodeId),
     /// Add it as a learner under a new id. First remove `after`: learners of the same name whose directory is
     /// gone.
@@ -93,11 +95,11 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
     Ok(Admission::Admit { after })
 }
 
-/// Takes `last`, the last id just allocated from the cluster's counter, as a node id. If it is too small,
+/// Returns `last`, the last id just allocated from the cluster's counter, as a node id. If it is too small,
 /// returns how many more ids must be allocated.
 ///
-/// The counter never repeats, so no id is reused, not even that of a removed member. Founders did not get
-/// their ids from the counter, so all ids that they could have are skipped.
+/// The counter never repeats, so no id is reused, not even that of a removed member. The initial members did
+/// not get their ids from the counter, so all ids that they could have are skipped.
 pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
     let first_members = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
     let known = view.members.keys().max().map_or(0, |node| node.0);
@@ -170,7 +172,7 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
     view.check_majority(PRESENT, &view.voters)?;
     view.check_majority(FUTURE, &voters)?;
     if request.remove.contains(&view.me) {
-        // A voter that leaves as well would only hand over again.
+        // Choose among the voters that stay, because a leaving voter would have to transfer again.
         let staying = voters.iter().copied().filter(|node| view.is_reachable(*node));
         let best = staying.max_by_key(|node| (view.voters.contains(node), view.matched.get(node).copied()));
         return best
@@ -200,7 +202,7 @@ pub(crate) fn successor(view: &View) -> Option<MemberChange> {
         let request = MemberChange {
             promote: BTreeSet::from([learner.node]),
             remove: BTreeSet::from([old]),
-            // As many voters as before, whether odd or not.
+            // The number of voters stays the same, so allow it to be even.
             force: true,
             relocate: None,
         };

@@ -54,14 +54,14 @@ fn lagging(mut view: View, node: u64, matched: u64) -> View {
     view
 }
 
-fn unknown(mut view: View, node: u64) -> View {
+fn unmatched(mut view: View, node: u64) -> View {
     view.matched.remove(&NodeId(node));
     view
 }
 
-/// Adds the learner `node`, with the name of member `of` and another directory.
-fn rejoined(mut view: View, node: u64, of: u64) -> View {
-    let name = view.members[&NodeId(of)].name.clone();
+/// Adds the learner `node`, with the name of member `old` and another directory.
+fn rejoined(mut view: View, node: u64, old: u64) -> View {
+    let name = view.members[&NodeId(old)].name.clone();
     let learner = applicant(name.as_str(), u128::from(node)).member(NodeId(node));
     view.members.insert(NodeId(node), learner);
     view.matched.insert(NodeId(node), 5_000);
@@ -78,6 +78,7 @@ fn request(promote: &[u64], remove: &[u64], force: bool) -> MemberChange {
     }
 }
 
+/// Formats a result. A change is shown as "NEW VOTERS | REMOVED LEARNERS".
 fn outcome(result: Result<Step, MemberError>) -> String {
     let list = |nodes: &BTreeSet<NodeId>| {
         let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
@@ -85,7 +86,7 @@ fn outcome(result: Result<Step, MemberError>) -> String {
     };
     match result {
         Ok(Step::Nothing) => "nothing".to_owned(),
-        Ok(Step::TransferLeadership { to }) => format!("hand over to {to}"),
+        Ok(Step::TransferLeadership { to }) => format!("transfer to {to}"),
         Ok(Step::Change {
             voters,
             remove_learners,
@@ -107,18 +108,18 @@ fn changes_are_planned_or_rejected() {
             "nothing",
         ),
         (
-            "two at once",
+            "promoting two learners",
             three(),
             request(&[4, 5], &[], false),
             "1 2 3 4 5 | ",
         ),
         (
-            "one makes it even",
+            "promoting one learner leaves an even number",
             three(),
             request(&[4], &[], false),
             "no: the change would leave 4 voters",
         ),
-        ("one, forced", three(), request(&[4], &[], true), "1 2 3 4 | "),
+        ("forced promotion", three(), request(&[4], &[], true), "1 2 3 4 | "),
         ("a replacement", three(), request(&[4], &[3], false), "1 2 4 | "),
         (
             "an unknown id",
@@ -133,32 +134,32 @@ fn changes_are_planned_or_rejected() {
             "no: no member has the node id 4",
         ),
         (
-            "it lags",
+            "the learner lags too far",
             lagging(three(), 4, 3_999),
             request(&[4, 5], &[], false),
             "no: node 4 cannot vote yet: it is 1001 entries behind",
         ),
         (
-            "it hardly lags",
+            "the learner's lag is at the limit",
             lagging(three(), 4, 4_000),
             request(&[4, 5], &[], false),
             "1 2 3 4 5 | ",
         ),
         (
-            "nothing received",
-            unknown(three(), 5),
+            "the learner has received nothing",
+            unmatched(three(), 5),
             request(&[4, 5], &[], false),
             "no: node 5 cannot vote yet: it has not received anything",
         ),
         (
-            "not connected",
+            "the learner is not connected",
             disconnected(three(), &[5]),
             request(&[4, 5], &[], false),
             "no: node 5 cannot vote yet: it is not connected",
         ),
         ("back to three", five(), request(&[], &[4, 5], false), "1 2 3 | "),
         (
-            "one of five",
+            "removing one of five voters",
             five(),
             request(&[], &[5], false),
             "no: the change would leave 4 voters",
@@ -179,37 +180,37 @@ fn changes_are_planned_or_rejected() {
             "the leader leaves",
             five(),
             request(&[], &[1, 5], false),
-            "hand over to 4",
+            "transfer to 4",
         ),
         (
             "the most advanced voter takes over",
             lagging(five(), 4, 4_999),
             request(&[], &[1, 5], false),
-            "hand over to 3",
+            "transfer to 3",
         ),
         (
             "a reachable voter takes over",
             disconnected(five(), &[4]),
             request(&[], &[1, 5], false),
-            "hand over to 3",
+            "transfer to 3",
         ),
         (
             "a voter takes over rather than a learner",
             three(),
             request(&[4], &[1], false),
-            "hand over to 3",
+            "transfer to 3",
         ),
         (
             "the only voter is replaced",
             view(&[1], &[4]),
             request(&[4], &[1], false),
-            "hand over to 4",
+            "transfer to 4",
         ),
         (
             "all voters are replaced",
             view(&[1, 2, 3], &[4]),
             request(&[4], &[1, 2, 3], false),
-            "hand over to 4",
+            "transfer to 4",
         ),
         (
             "the last voter",
@@ -218,13 +219,13 @@ fn changes_are_planned_or_rejected() {
             "no: the last voter",
         ),
         (
-            "the dead leave",
+            "removing the unreachable voters",
             disconnected(five(), &[4, 5]),
             request(&[], &[4, 5], false),
             "1 2 3 | ",
         ),
         (
-            "the living leave",
+            "removing the reachable voters",
             disconnected(five(), &[4, 5]),
             request(&[], &[2, 3], false),
             "no: only 1 of the 3 future voters can be reached, and a quorum needs 2",
@@ -242,7 +243,7 @@ fn changes_are_planned_or_rejected() {
             "no: only 1 of the 2 future voters",
         ),
         (
-            "too many",
+            "too many voters",
             view(&[1, 2, 3, 4, 5, 6, 7], &[8, 9]),
             request(&[8, 9], &[], false),
             "no: the change would leave 9 voters; the limit is 7",
@@ -265,20 +266,20 @@ fn applicants_are_admitted_unless_their_name_is_running() {
     let cases = [
         ("a new name", three(), applicant("d", 9), admit_after(&[])),
         (
-            "asked again",
+            "a member repeats its request",
             three(),
             applicant("c", 3),
             Ok(Admission::Member(NodeId(3))),
         ),
         (
-            "wiped",
+            "a voter returns with an empty directory",
             disconnected(three(), &[3]),
             applicant("c", 9),
             admit_after(&[]),
         ),
         ("wiped twice", wiped_twice(), applicant("c", 9), admit_after(&[6])),
         (
-            "a second one of a name that runs",
+            "the name of a running follower",
             three(),
             applicant("c", 9),
             Err(MemberError::RunsAlready {
@@ -287,7 +288,7 @@ fn applicants_are_admitted_unless_their_name_is_running() {
             }),
         ),
         (
-            "a second one of the leader's name",
+            "the name of the leader",
             three(),
             applicant("a", 9),
             Err(MemberError::RunsAlready {
@@ -305,19 +306,19 @@ fn applicants_are_admitted_unless_their_name_is_running() {
 fn no_id_is_used_again() {
     let cases = [
         (
-            "the counter is above all",
+            "the counter is above all node ids",
             view(&[1, 2, 3], &[]),
             40,
             Ok(NodeId(40)),
         ),
         (
-            "one that a first member can have had",
+            "an id that an initial member may have had",
             view(&[1, 2], &[]),
             3,
             Err(3),
         ),
-        ("the first above those", view(&[1, 2], &[]), 6, Ok(NodeId(6))),
-        ("a restored group's ids", view(&[1, 2, 9], &[]), 7, Err(3)),
+        ("the lowest usable id", view(&[1, 2], &[]), 6, Ok(NodeId(6))),
+        ("below a member's id", view(&[1, 2, 9], &[]), 7, Err(3)),
     ];
     for (case, view, last, want) in cases {
         assert_eq!(fresh_id(&view, last), want, "{case}");
@@ -333,16 +334,16 @@ fn a_caught_up_learner_replaces_the_voter_whose_directory_is_gone() {
         ("no learner", three(), None),
         ("a learner of another name", view(&[1, 2, 3], &[4]), None),
         ("caught up", rejoined_3(), replaced(6, 3)),
-        ("not yet", lagging(rejoined_3(), 6, 10), None),
-        ("the old one lives", rejoined(three(), 6, 3), None),
+        ("the learner lags", lagging(rejoined_3(), 6, 10), None),
+        ("the old voter still runs", rejoined(three(), 6, 3), None),
         ("no majority", disconnected(rejoined_3(), &[2, 3]), None),
         (
-            "of an even number",
+            "four voters",
             rejoined(disconnected(view(&[1, 2, 3, 4], &[]), &[3]), 6, 3),
             replaced(6, 3),
         ),
         (
-            "of two",
+            "two voters, so no majority",
             rejoined(disconnected(view(&[1, 3], &[]), &[3]), 6, 3),
             None,
         ),

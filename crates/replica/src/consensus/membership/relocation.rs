@@ -21,7 +21,7 @@ use crate::consensus::transport::identify::identify_peer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Write its new addresses.
+    /// Write the member's new addresses to the membership.
     Write,
     /// The member is the leader and would be unreachable at its new address, so it must transfer leadership
     /// first.
@@ -35,8 +35,8 @@ pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>,
     if old.peer_address == request.peer_address {
         return Ok(None);
     }
-    let (old_host, new_host) = (split(&old.peer_address).0, split(&request.peer_address).0);
-    let on_new_host = |address: &str| match split(address) {
+    let (old_host, new_host) = (host_port(&old.peer_address).0, host_port(&request.peer_address).0);
+    let on_new_host = |address: &str| match host_port(address) {
         (host, port) if host == old_host => format!("{new_host}:{port}"),
         _ => address.to_owned(),
     };
@@ -109,8 +109,7 @@ fn addresses(member: &Member) -> [&String; 3] {
     ]
 }
 
-/// Host and port.
-fn split(address: &str) -> (&str, &str) {
+fn host_port(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
 

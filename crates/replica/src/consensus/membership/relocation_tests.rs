@@ -34,7 +34,7 @@ fn a_shared_port_stays_shared() {
     for address in ["new:2380", "r2:7"] {
         let peer_address = address.to_owned();
         let new = moved(&view, &Relocation { node, peer_address }).expect("a free address");
-        assert_eq!(new.expect("it moves").liveness_address, address);
+        assert_eq!(new.expect("the address changes").liveness_address, address);
     }
 }
 
@@ -43,27 +43,27 @@ fn new_addresses_are_derived_and_checked() {
     // Valid as it is, but too long with a four-digit port.
     let long = format!("{}:1", "a".repeat(258));
     let cases = [
-        ("as it is", 2, "r2:2380", "stays"),
+        ("the same address", 2, "r2:2380", "stays"),
         ("another host", 2, "new:2380", "new:2380 new:2382 new:2379"),
         ("another port", 2, "r2:1", "r2:1 r2:2382 r2:2379"),
         ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
-        ("clients elsewhere", 4, "new:1", "new:1 new:2382 front:2379"),
+        ("other client host", 4, "new:1", "new:1 new:2382 front:2379"),
         ("not a member", 9, "new:2380", "no member has the node id 9"),
-        ("another's", 2, "r3:2380", "another listener already uses r3:2380"),
+        ("r3's address", 2, "r3:2380", "another listener already uses r3:2380"),
         (
-            "beside another",
+            "the liveness port collides on r3's host",
             2,
             "r3:1",
             "another listener already uses r3:2382",
         ),
         (
-            "its own clients'",
+            "the member's own client address",
             2,
             "r2:2379",
             "another listener already uses r2:2379",
         ),
         (
-            "the same, moved",
+            "the member's own client port on a new host",
             2,
             "new:2379",
             "another listener already uses new:2379",
@@ -90,15 +90,15 @@ fn new_addresses_are_derived_and_checked() {
 fn a_majority_must_respond_at_the_new_addresses() {
     let (write, transfer) = (Some(Step::Write), Some(Step::TransferLeadership));
     let cases: [(&str, &[u64], u64, &[u64], Option<Step>); 9] = [
-        ("it is there", &[1, 2, 3], 2, &[1, 2, 3], write),
-        ("it is not there yet", &[1, 2, 3], 2, &[1, 3], write),
-        ("nor is another", &[1, 2, 3], 2, &[1], None),
-        ("it is there, another is not", &[1, 2, 3], 2, &[1, 2], write),
-        ("a learner", &[1, 2, 3], 4, &[1, 2], write),
-        ("the leader, which is there", &[1, 2, 3], 1, &[1, 2], write),
-        ("the leader, which is not", &[1, 2, 3], 1, &[2, 3], transfer),
-        ("the only one, which is there", &[1], 1, &[1], write),
-        ("the only one, which is not", &[1], 1, &[], None),
+        ("all respond", &[1, 2, 3], 2, &[1, 2, 3], write),
+        ("moved voter silent", &[1, 2, 3], 2, &[1, 3], write),
+        ("two voters silent", &[1, 2, 3], 2, &[1], None),
+        ("another voter silent", &[1, 2, 3], 2, &[1, 2], write),
+        ("a learner moves", &[1, 2, 3], 4, &[1, 2], write),
+        ("moved leader responds", &[1, 2, 3], 1, &[1, 2], write),
+        ("moved leader silent", &[1, 2, 3], 1, &[2, 3], transfer),
+        ("sole voter responds", &[1], 1, &[1], write),
+        ("sole voter silent", &[1], 1, &[], None),
     ];
     for (case, voters, node, responding, want) in cases {
         let got = step(&view(voters), NodeId(node), &nodes(responding));

@@ -48,8 +48,8 @@ impl Removed {
     async fn watch(&self) {
         loop {
             sleep(CHECK_INTERVAL).await;
-            // Raft's leader is no guide here: a replica that cannot win an election keeps its last leader
-            // forever.
+            // Do not rely on Raft's current leader: a replica that cannot win an election keeps its last
+            // leader forever.
             let heard = self
                 .observed
                 .leader_contact()
@@ -72,7 +72,7 @@ impl Removed {
         }
     }
 
-    /// The membership to compare the peers' with, and the latest members in this replica's log.
+    /// The membership to compare with the peers' memberships, and the latest members in this replica's log.
     fn known(&self) -> (KnownMembership, Vec<Member>) {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -90,8 +90,8 @@ impl Removed {
 #[derive(Debug, PartialEq, Eq)]
 struct KnownMembership {
     index: u64,
-    /// Whether this replica knows a membership that includes it. If not, it has either read of its own
-    /// removal, or has just joined and received a state from before that.
+    /// Whether this replica knows a membership that includes it. If not, it has either received the entry
+    /// that removes it, or has just joined and received a state from before it joined.
     had_me: bool,
 }
 
@@ -157,31 +157,31 @@ mod tests {
                 (5, true),
             ),
             (
-                "its own change was lost",
+                "an uncommitted addition",
                 stored(5, &[1, 2, 3]),
                 stored(9, &[1, 2, 3, 4]),
                 (5, true),
             ),
             (
-                "its own removal was lost",
+                "an uncommitted removal of the replica",
                 stored(5, &[1, 2, 3]),
                 stored(9, &[1, 2]),
                 (5, true),
             ),
             (
-                "it has read of its removal",
+                "the replica has received its removal",
                 stored(9, &[1, 2]),
                 stored(9, &[1, 2]),
                 (8, false),
             ),
             (
-                "it has just joined",
+                "the replica has just joined",
                 stored(5, &[1, 2]),
                 stored(9, &[1, 2, 3]),
                 (9, true),
             ),
             (
-                "it knows of nothing committed",
+                "no membership is committed",
                 StoredMembership::default(),
                 stored(9, &[1, 2, 3]),
                 (9, true),
@@ -249,7 +249,7 @@ mod tests {
                 false,
             ),
             (
-                "we are in it",
+                "a later membership with us",
                 changed(|response| {
                     response.members.push(Member {
                         node: NodeId(3),

@@ -7,8 +7,8 @@ use quorate_types::limits::PROPOSAL_BYTES_IN_FLIGHT_MAX;
 use crate::base::config::SnapshotEvery;
 use crate::base::profile::Timing;
 
-/// The log is cut after this many bytes. As much as can be in flight, so that a follower that lacks one burst
-/// of writes needs no snapshot.
+/// A snapshot and a purge are requested after this many bytes of log. It equals the limit on bytes in flight,
+/// so that a follower that lacks one burst of writes needs no snapshot.
 pub(super) const PART_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
 
 pub(crate) fn config(

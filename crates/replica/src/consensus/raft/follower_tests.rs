@@ -1,4 +1,4 @@
-//! The workarounds for snapshots and purges, on one follower that gets its messages in an exact order.
+//! Tests of the snapshot and purge workarounds, on one follower that gets its messages in an exact order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,7 @@ fn vote(term: u64) -> Vote {
     types::vote(Term(term), LEADER, true)
 }
 
-/// It is readable while `leader_store` is open.
+/// Builds a snapshot up to index `last`. It is readable while `leader_store` is open.
 async fn snapshot(leader_store: &Arc<dyn Store>, last: u64) -> Snapshot {
     let mut machine = state_machine(Arc::clone(leader_store)).0;
     let entries = entries(last).into_iter().map(|entry| Ok((entry, None)));

@@ -17,7 +17,7 @@ pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>>
 }
 
 /// The committed members, and whether each is a voter. During a joint change, a voter of either set counts.
-/// Until the cluster's first entry is committed, the founders.
+/// Until the cluster's first entry is committed, returns the initial members.
 pub(crate) async fn committed_members(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<TypeConfig>> {
     let known = |state: &openraft::RaftState<TypeConfig>| {
         let known = &state.membership_state;

@@ -39,7 +39,7 @@ use super::workarounds::disk_waits::DiskWaits;
 /// quickly.
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 
-/// The adapter; openraft clones it for each replication stream.
+/// The log storage; openraft clones it for each replication stream.
 #[derive(Clone)]
 pub(crate) struct RaftLog {
     me: NodeId,
@@ -243,8 +243,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().map(to_stored).collect();
-        // Holds Raft back while the disk is far behind. A leader must go on sending heartbeats, so its
-        // proposals wait in `Consensus::submit` instead.
+        // Block Raft while the disk is far behind. A leader must go on sending heartbeats, so its proposals
+        // wait in `Consensus::submit` instead.
         if self
             .store
             .log_state()

@@ -11,15 +11,12 @@ use super::types::Membership;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MembershipError {
-    /// The bytes cannot be decoded.
     #[error("a membership cannot be read")]
     Open(#[from] OpenError),
-    /// The decoded membership is inconsistent.
     #[error("a membership is inconsistent: {0}")]
     Inconsistent(String),
 }
 
-/// The bytes of a membership entry.
 pub(crate) fn encode(membership: &Membership) -> Bytes {
     let configs = membership.get_joint_config().clone();
     // Store the map's key as the node id, because openraft's test suite uses default members.
@@ -34,11 +31,11 @@ pub(crate) fn encode(membership: &Membership) -> Bytes {
     .seal()
 }
 
-/// Reads a membership entry.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
     let Durable { configs, members } = Durable::open(bytes)?;
     let nodes = members.into_iter().map(|member| (member.node, member));
-    let nameless = |member: &Member| {
+    // Undo what `encode` does to a default member.
+    let is_default = |member: &Member| {
         *member
             == Member {
                 node: member.node,
@@ -48,7 +45,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
     let nodes = nodes.map(|(node, member)| {
         (
             node,
-            if nameless(&member) {
+            if is_default(&member) {
                 Member::default()
             } else {
                 member
@@ -78,19 +75,19 @@ mod tests {
     fn a_majority_is_needed_in_every_voter_set() {
         let cases: &[(&str, &[&[u64]], [u64; 2], bool)] = &[
             ("no voters", &[], [1, 2], false),
-            ("of two", &[&[1, 2]], [1, 2], true),
-            ("of three", &[&[1, 2, 3]], [1, 2], true),
-            ("of four", &[&[1, 2, 3, 4]], [1, 2], false),
-            ("of five", &[&[1, 2, 3, 4, 5]], [1, 2], false),
-            ("one without a vote", &[&[1, 2, 3]], [1, 4], false),
+            ("two of two", &[&[1, 2]], [1, 2], true),
+            ("two of three", &[&[1, 2, 3]], [1, 2], true),
+            ("two of four", &[&[1, 2, 3, 4]], [1, 2], false),
+            ("two of five", &[&[1, 2, 3, 4, 5]], [1, 2], false),
+            ("a voter and a learner", &[&[1, 2, 3]], [1, 4], false),
             (
-                "of both halves of a change",
+                "a majority of both joint sets",
                 &[&[1, 2, 3], &[1, 2, 4]],
                 [1, 2],
                 true,
             ),
-            ("of the old half alone", &[&[1, 2, 3], &[1, 3, 4]], [1, 2], false),
-            ("of the new half alone", &[&[1, 3, 4], &[1, 2, 3]], [1, 2], false),
+            ("only the old set", &[&[1, 2, 3], &[1, 3, 4]], [1, 2], false),
+            ("only the new set", &[&[1, 3, 4], &[1, 2, 3]], [1, 2], false),
         ];
         for (name, sets, two, want) in cases {
             let sets = sets.iter().map(|set| set.iter().copied().map(NodeId).collect());

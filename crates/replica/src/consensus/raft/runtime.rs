@@ -10,7 +10,6 @@ use openraft::impls::TokioRuntime;
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use quorate_host::entropy::{self, Entropy};
 
-/// tokio, adapted for openraft.
 pub(crate) struct Runtime(TokioRuntime);
 
 impl fmt::Debug for Runtime {
@@ -49,9 +48,9 @@ impl AsyncRuntime for Runtime {
     }
 
     /// Workaround: openraft gives a heartbeat one interval and a vote one election timeout, and has no
-    /// setting for either. Behind a congested link or a slow disk every response is later, so
-    /// `transport::client` sets the timeouts instead. openraft's only other use of this is to wait for its
-    /// own fatal error.
+    /// setting for either. Behind a congested link or a slow disk every response takes longer than that, so
+    /// this ignores the duration and `transport::client` sets the timeouts instead. openraft's only other use
+    /// of this is to wait for its own fatal error.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         _duration: Duration,
         future: F,

@@ -25,8 +25,8 @@ use crate::consensus::term::{LeaderTerm, Succession};
 use crate::state::applied::{AppliedState, blocking};
 use crate::state::digests::Digests;
 
-/// Entries that are applied before an image is published. A restart applies many thousands; readers need not
-/// see each.
+/// The most entries that are applied before readers see the new state. A restart applies many thousands;
+/// readers need not see each step.
 const BATCH_MAX: usize = 1_024;
 /// Bytes that are copied at once when a snapshot is not in the store yet.
 const COPY_BYTES: usize = 1024 * 1024;
@@ -45,7 +45,7 @@ pub(crate) struct StateMachine {
     succession: watch::Sender<Option<Succession>>,
     faults: Faults,
     since_snapshot: SinceSnapshot,
-    /// Bytes of the commands in the current part of the log; see [`super::workarounds::log_size`].
+    /// Bytes of commands since the last [`PART_BYTES`] boundary, at which the log is snapshotted and purged.
     part_bytes: usize,
     part_end: watch::Sender<Index>,
 }
@@ -74,7 +74,7 @@ impl StateMachine {
         }
     }
 
-    /// Subscribes to the index of each entry that completes a part of the log.
+    /// Subscribes to the index of each entry that completes another [`PART_BYTES`] of log.
     pub(crate) fn parts(&self) -> watch::Receiver<Index> {
         self.part_end.subscribe()
     }
@@ -288,7 +288,6 @@ async fn current(store: &dyn Store) -> Result<Option<Snapshot>, io::Error> {
     }))
 }
 
-/// Writes one snapshot from an image.
 pub(crate) struct Builder {
     /// Dropped once the snapshot is written, because it keeps the old version of every page that changes.
     image: Option<Image>,
@@ -328,8 +327,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         }
         let newest = current(&*self.store).await?;
         let newest = newest.ok_or_else(|| io::Error::other("the snapshot that was just taken is gone"))?;
-        // Report only the position that was requested. If openraft saw that of a newer snapshot that has just
-        // arrived, it would consider it known and not install it.
+        // Report only the position that was requested. If openraft saw the position of a newer snapshot that
+        // has just arrived, it would not install that snapshot.
         let meta = SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),

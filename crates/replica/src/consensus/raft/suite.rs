@@ -1,4 +1,4 @@
-//! openraft's own suite for logs and state machines, over both stores.
+//! Runs openraft's test suite for logs and state machines on the disk store and the memory store.
 
 use std::io;
 use std::sync::Arc;
@@ -105,9 +105,9 @@ impl StoreBuilder<TypeConfig, RaftLog, SuiteMachine, tempfile::TempDir> for OnDi
     }
 }
 
-/// openraft takes a snapshot that was not written for a disk failure, and would stop the replica.
+/// openraft would treat a discarded snapshot as a disk failure, and stop the replica.
 #[tokio::test]
-async fn a_snapshot_that_a_newer_one_overtakes_is_no_failure() {
+async fn a_superseded_snapshot_is_not_a_failure() {
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).expect("opens");
     let store: Arc<dyn Store> = Arc::new(store);
     let SuiteMachine(mut machine) = state_machine(Arc::clone(&store));

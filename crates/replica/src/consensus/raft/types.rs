@@ -79,7 +79,6 @@ pub(crate) fn vote(term: Term, node: NodeId, committed: bool) -> Vote {
 }
 
 impl LeaderTerm {
-    /// Converts openraft's leader id.
     pub(in crate::consensus) fn of(leader: &LeaderId) -> Self {
         Self {
             term: Term(leader.term),

@@ -1,9 +1,9 @@
 //! Request and response over a stream that stays open.
 //!
 //! Frequent small calls (heartbeats, read indexes, lease renewals) then cost one frame each instead of a gRPC
-//! call with its headers. There is one request at a time, and a response always belongs to it: a cancelled
-//! request drops the stream. Requests must be idempotent, because one that meets a broken stream is sent
-//! again on a new one.
+//! call with its headers. There is one request at a time, and a cancelled request drops the stream, so each
+//! response matches the current request. Requests must be idempotent, because one that meets a broken stream
+//! is sent again on a new one.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -16,53 +16,52 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::peers::Peer;
 
-/// Copies of a request that are sent while its response is overdue; see [`CallStream::ask_repeating`].
+/// Copies of a request that are sent while its response is overdue; see [`CallStream::call_with_resends`].
 const COPIES_MAX: usize = 4;
 
 /// The calling end of one stream, which is opened on demand.
-pub(crate) struct CallStream<Q, A>(Option<Open<Q, A>>);
+pub(crate) struct CallStream<Req, Res>(Option<OpenStream<Req, Res>>);
 
-struct Open<Q, A> {
+struct OpenStream<Req, Res> {
     /// Another leader, or another address, needs another stream.
     peer: Arc<Peer>,
-    requests: mpsc::Sender<Q>,
-    responses: Streaming<A>,
+    requests: mpsc::Sender<Req>,
+    responses: Streaming<Res>,
     /// Responses that are still to come for copies of the previous request.
-    surplus: usize,
+    pending_duplicates: usize,
 }
 
-impl<Q, A> Default for CallStream<Q, A> {
+impl<Req, Res> Default for CallStream<Req, Res> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
+impl<Req: Clone + Send + 'static, Res> CallStream<Req, Res> {
     /// Sends `request` to `peer` and waits for the response. `call` opens a stream when there is none.
-    pub(crate) async fn call<F, Called>(&mut self, peer: &Arc<Peer>, request: Q, call: F) -> Result<A, Status>
+    pub(crate) async fn call<F, R>(&mut self, peer: &Arc<Peer>, request: Req, call: F) -> Result<Res, Status>
     where
-        F: FnOnce(Request<ReceiverStream<Q>>) -> Called,
-        Called: Future<Output = Result<Response<Streaming<A>>, Status>>,
+        F: FnOnce(Request<ReceiverStream<Req>>) -> R,
+        R: Future<Output = Result<Response<Streaming<Res>>, Status>>,
     {
-        self.ask_repeating(peer, request, None, call).await
+        self.call_with_resends(peer, request, None, call).await
     }
 
     /// Like [`Self::call`], but sends a copy after each `interval` without a response. The peer then keeps
-    /// receiving heartbeats, and TCP detects a lost packet by the next one instead of by its much longer
-    /// timeout.
-    pub(crate) async fn ask_repeating<F, Called>(
+    /// receiving heartbeats, and the extra packets trigger TCP's fast retransmit instead of its much longer
+    /// retransmission timeout.
+    pub(crate) async fn call_with_resends<F, R>(
         &mut self,
         peer: &Arc<Peer>,
-        request: Q,
+        request: Req,
         interval: Option<Duration>,
         call: F,
-    ) -> Result<A, Status>
+    ) -> Result<Res, Status>
     where
-        F: FnOnce(Request<ReceiverStream<Q>>) -> Called,
-        Called: Future<Output = Result<Response<Streaming<A>>, Status>>,
+        F: FnOnce(Request<ReceiverStream<Req>>) -> R,
+        R: Future<Output = Result<Response<Streaming<Res>>, Status>>,
     {
-        // Taken out and put back, so that the response to a cancelled request is never taken for the next
-        // one's.
+        // Take the stream out of `self` during the call, so that cancellation drops it and its late response.
         if let Some(mut open) = self.0.take().filter(|open| Arc::ptr_eq(&open.peer, peer))
             && open.requests.try_send(request.clone()).is_ok()
             && let Ok(Some(response)) = open.response(request.clone(), interval).await
@@ -71,14 +70,14 @@ impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
             return Ok(response);
         }
         let (requests, unsent) = mpsc::channel(1 + COPIES_MAX);
-        // The channel is empty.
+        // This cannot fail, because the channel is empty.
         let _ = requests.try_send(request.clone());
         let responses = call(peer.request(ReceiverStream::new(unsent))).await?;
-        let mut open = Open {
+        let mut open = OpenStream {
             peer: Arc::clone(peer),
             requests,
             responses: responses.into_inner(),
-            surplus: 0,
+            pending_duplicates: 0,
         };
         let response = open.response(request, interval).await?;
         let response =
@@ -88,11 +87,12 @@ impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
     }
 }
 
-impl<Q: Clone, A> Open<Q, A> {
+impl<Req: Clone, Res> OpenStream<Req, Res> {
     /// Waits for the response to `request`, which has been sent. `None` if the stream ends first.
-    async fn response(&mut self, request: Q, interval: Option<Duration>) -> Result<Option<A>, Status> {
-        // These were written before `request` was sent, so they must not confirm a read that waits for it.
-        let mut outdated = std::mem::take(&mut self.surplus);
+    async fn response(&mut self, request: Req, interval: Option<Duration>) -> Result<Option<Res>, Status> {
+        // Skip the responses to copies of the previous request. They predate `request`, so they cannot
+        // confirm leadership for its read index.
+        let mut outdated = std::mem::take(&mut self.pending_duplicates);
         let mut copies_left = interval.map_or(0, |_| COPIES_MAX);
         loop {
             tokio::select! {
@@ -103,7 +103,7 @@ impl<Q: Clone, A> Open<Q, A> {
                 },
                 () = sleep(interval.unwrap_or_default()), if copies_left > 0 => {
                     copies_left -= 1;
-                    self.surplus += usize::from(self.requests.try_send(request.clone()).is_ok());
+                    self.pending_duplicates += usize::from(self.requests.try_send(request.clone()).is_ok());
                 }
             }
         }

@@ -18,9 +18,9 @@ pub(crate) struct Caller {
     pub(crate) cluster: ClusterId,
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
-    /// The sender's process.
+    /// Identifies the sender's process.
     pub(crate) boot: BootId,
-    /// The sender's data directory.
+    /// Identifies the sender's data directory.
     pub(crate) incarnation: Incarnation,
 }
 
@@ -50,7 +50,7 @@ impl Caller {
     }
 }
 
-/// Adds the receiver's [stored index](super::stored_indexes), as the caller knows it.
+/// Adds the receiver's stored index: the last committed entry that the caller knows it has synced.
 pub(crate) fn write_stored_index(index: Index, metadata: &mut MetadataMap) {
     metadata.insert(STORED, index.0.into());
 }

@@ -1,4 +1,4 @@
-//! Calling other replicas: openraft's network traits over gRPC.
+//! Implements openraft's network traits over gRPC.
 
 #![allow(
     clippy::result_large_err,
@@ -42,7 +42,6 @@ const BACKOFF_MS: [u64; 5] = [20, 40, 80, 160, 200];
 /// response then counts for about as long as the lease lasts, so a congested link does not depose the leader.
 const TIMEOUT_FACTOR: u32 = 10;
 
-/// Makes openraft's clients.
 #[derive(Clone)]
 pub(crate) struct PeerNetwork {
     pub(crate) peers: Arc<Peers>,
@@ -71,10 +70,10 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 /// openraft's client for one peer. It makes one for entries and one for heartbeats in each leader term.
 pub(crate) struct RaftClient {
     network: PeerNetwork,
-    /// As openraft knew it when it made this client.
+    /// The member as of this client's creation. Its address may have changed since.
     member: Member,
     empty_appends: CallStream<wire::AppendRequest, wire::AppendResponse>,
-    /// openraft takes no replication progress from this client's responses.
+    /// This is the heartbeat client, whose responses do not count as replication progress.
     sends_heartbeats: bool,
     heartbeat_timed_out: bool,
 }
@@ -97,8 +96,8 @@ impl RaftClient {
         request: AppendEntriesRequest<TypeConfig>,
         interval: Duration,
     ) -> Result<StreamAppendResult<TypeConfig>, Status> {
-        // This one was queued behind a heartbeat that timed out. The leader may have lost its majority and
-        // fallen silent since, and sending it would delay the election. Otherwise the next one follows soon.
+        // Drop a heartbeat that was queued behind one that timed out. If the leader has lost its majority
+        // since, sending it would delay the election. Otherwise the next heartbeat follows soon.
         if std::mem::take(&mut self.heartbeat_timed_out) {
             return Err(Status::unavailable("the previous heartbeat timed out"));
         }
@@ -110,7 +109,7 @@ impl RaftClient {
         let call = |request| async move { client.append(request).await };
         let response = self
             .empty_appends
-            .ask_repeating(peer, request, Some(interval), call);
+            .call_with_resends(peer, request, Some(interval), call);
         // The response to any other request waits for the peer's disk, however slow it is.
         if !self.sends_heartbeats {
             return convert::from_append_result(response.await?);
@@ -162,7 +161,8 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             }
             let peer = self.peer()?;
             if let Some(held) = peer.holds(&first) {
-                // openraft opens another stream for whatever is left to send.
+                // The peer's vote showed that it has these entries. openraft sends the rest on another
+                // stream.
                 return Ok(stream::iter([Ok(Ok(Some(held)))]).boxed() as BoxStream<'s, _>);
             }
             // A heartbeat is a stream with a single request without entries. A stream must not be polled
@@ -381,6 +381,6 @@ mod tests {
             term: Term(7),
             leader: NodeId(1),
         }));
-        assert_eq!(matched_index(&mut client, 90).await, None, "the leader serves");
+        assert_eq!(matched_index(&mut client, 90).await, None, "no local response");
     }
 }

@@ -222,5 +222,5 @@ pub(crate) fn from_transfer(
     ))
 }
 
-// The node id of the type config is ours; a change of it would change the wire.
+// Asserts at compile time that openraft uses our `NodeId`, on which the wire format depends.
 const _: fn(<TypeConfig as RaftTypeConfig>::NodeId) -> NodeId = |node| node;

@@ -15,6 +15,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// An admission is a log write, and may have to wait for an earlier membership change.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// A peer's description of itself. `incarnation` identifies its data directory, and `boot` its process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerIdentity {
     pub(crate) incarnation: Incarnation,
@@ -22,13 +23,13 @@ pub(crate) struct PeerIdentity {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) members: Vec<Member>,
     pub(crate) listed: Vec<String>,
-    /// The log index of `members`; 0 for the founders.
+    /// The log index of `members`; 0 for the initial members.
     pub(crate) members_index: u64,
     /// Whether `members` is committed.
     pub(crate) members_settled: bool,
-    /// Empty from release 0.1.0.
+    /// Empty if the peer runs release 0.1.0.
     pub(crate) client_address: String,
-    /// The clusters whose members it has met while it has none itself.
+    /// The clusters whose members the peer has heard from, if it belongs to no cluster itself.
     pub(crate) seen_clusters: Vec<ClusterId>,
     pub(crate) records: Vec<MemberRecord>,
 }
@@ -36,7 +37,7 @@ pub(crate) struct PeerIdentity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberRecord {
     pub(crate) node: NodeId,
-    /// See [`super::stored_indexes`].
+    /// The last committed entry that the member is known to have synced.
     pub(crate) stored_index: Index,
     /// The member's process that responds to the peer's liveness probes.
     pub(crate) live_boot: Option<BootId>,

@@ -4,7 +4,7 @@
 //! A *hint* is an unverified address, such as the source of a peer's connection, which may belong to a proxy
 //! or a NAT gateway. Only the liveness link dials hints. An address is *verified* while that link is up: the
 //! peer has sent its cluster and node id from there, and with TLS a certificate for its host name. All other
-//! connections follow the link.
+//! connections then use that address.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,6 @@ const HINTS_MAX: usize = 64;
 /// If a verified address has not accepted a connection after this, the host name is tried as well.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-/// The hints and verified addresses of all peers.
 #[derive(Debug, Default)]
 pub(crate) struct Locations(Mutex<State>);
 
@@ -47,7 +46,7 @@ impl Locations {
         hints.truncate(HINTS_MAX);
     }
 
-    /// Where else to look for the liveness port of `member`, newest first. A member that is listed by IP
+    /// The hinted addresses of the liveness port of `member`, newest first. A member that is listed by IP
     /// address is dialled only there.
     pub(crate) fn hints(&self, member: &Member) -> Vec<SocketAddr> {
         let Some((_, port)) = host_name(&member.liveness_address) else {
@@ -56,7 +55,7 @@ impl Locations {
         let state = self.state();
         let hints = state.hints.iter();
         hints
-            .filter(|(node, _, given)| *node == member.node && given.elapsed() < HINT_TTL)
+            .filter(|(node, _, hinted_at)| *node == member.node && hinted_at.elapsed() < HINT_TTL)
             .map(|(_, ip, _)| SocketAddr::new(*ip, port))
             .collect()
     }
@@ -95,10 +94,10 @@ impl Locations {
         Some(found)
     }
 
-    /// Wraps `below` so that it dials verified addresses first.
-    pub(crate) fn network(self: &Arc<Self>, below: Arc<dyn Network>) -> Arc<dyn Network> {
+    /// Wraps `inner` so that it dials verified addresses first.
+    pub(crate) fn network(self: &Arc<Self>, inner: Arc<dyn Network>) -> Arc<dyn Network> {
         let locations = Arc::clone(self);
-        Arc::new(Located { locations, below })
+        Arc::new(Located { locations, inner })
     }
 }
 
@@ -123,26 +122,26 @@ impl Drop for Verified<'_> {
 
 struct Located {
     locations: Arc<Locations>,
-    below: Arc<dyn Network>,
+    inner: Arc<dyn Network>,
 }
 
 impl Network for Located {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        self.below.resolve(address)
+        self.inner.resolve(address)
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         let Some(verified) = self.locations.find(address) else {
-            return self.below.dial(address);
+            return self.inner.dial(address);
         };
         Box::pin(async move {
-            let mut direct = self.below.dial_place(verified, address);
+            let mut direct = self.inner.dial_place(verified, address);
             let early = timeout(HEAD_START, &mut direct).await;
             match early {
                 Ok(Ok(stream)) => Ok(stream),
                 // Only the liveness port is known to be open at that address.
-                Ok(Err(_)) => self.below.dial(address).await,
-                Err(_) => Ok(select_ok([direct, self.below.dial(address)]).await?.0),
+                Ok(Err(_)) => self.inner.dial(address).await,
+                Err(_) => Ok(select_ok([direct, self.inner.dial(address)]).await?.0),
             }
         })
     }
@@ -152,15 +151,15 @@ impl Network for Located {
         socket_address: SocketAddr,
         name: &'a str,
     ) -> BoxFuture<'a, io::Result<Stream>> {
-        self.below.dial_place(socket_address, name)
+        self.inner.dial_place(socket_address, name)
     }
 
     fn knock(&self, socket_address: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
-        self.below.knock(socket_address)
+        self.inner.knock(socket_address)
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        self.below.listen(address)
+        self.inner.listen(address)
     }
 }
 

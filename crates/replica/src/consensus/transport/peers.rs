@@ -49,7 +49,7 @@ pub(crate) struct Peer {
     bulk: WireClient<Channel>,
     forwarding: WireClient<Channel>,
     reports: WireClient<Channel>,
-    /// What the peer's last granted vote showed of its log.
+    /// The end of the peer's log, as reported with its last granted vote.
     granted: Mutex<Option<VoterLog>>,
     /// The latest term in which this replica has requested the peer's vote.
     election: watch::Sender<u64>,
@@ -153,7 +153,7 @@ impl Peer {
     }
 
     /// The newest entry of `request` that the peer is known to hold. Call it only after the request was
-    /// created, because openraft takes a response as a sign of life. See
+    /// created, because openraft counts the local response as an acknowledgement by the peer. See
     /// [`crate::consensus::raft::workarounds::voter_log`].
     pub(super) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let granted = (*self.granted.lock().unwrap_or_else(PoisonError::into_inner))?;

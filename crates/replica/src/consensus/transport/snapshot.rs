@@ -127,9 +127,9 @@ pub(crate) async fn receive(
     let vote = convert::from_vote(start.vote)?;
     let id = from_id(start.id)?;
     let mut inbox = store.receive_snapshot(id).await.map_err(failed)?;
-    take(&mut *inbox, first.offset, first.bytes).await?;
+    write_chunk(&mut *inbox, first.offset, first.bytes).await?;
     while let Some(chunk) = chunks.message().await? {
-        take(&mut *inbox, chunk.offset, chunk.bytes).await?;
+        write_chunk(&mut *inbox, chunk.offset, chunk.bytes).await?;
     }
     inbox.finish().await.map_err(failed)?;
 
@@ -150,7 +150,7 @@ pub(crate) async fn receive(
     installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
 }
 
-async fn take(inbox: &mut dyn SnapshotInbox, offset: u64, bytes: Bytes) -> Result<(), Status> {
+async fn write_chunk(inbox: &mut dyn SnapshotInbox, offset: u64, bytes: Bytes) -> Result<(), Status> {
     if bytes.is_empty() {
         return Ok(());
     }

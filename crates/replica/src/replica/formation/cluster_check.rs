@@ -7,7 +7,6 @@ use quorate_types::{ClusterId, MemberName};
 /// Which cluster a majority of the listed replicas belongs to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ClusterCheck {
-    /// This replica's own cluster.
     Ours,
     /// Another cluster, so this replica can never take part. The text is for the operator.
     Foreign(String),
@@ -22,18 +21,18 @@ pub(super) fn check_cluster(
     responses: &BTreeMap<MemberName, ClusterId>,
 ) -> ClusterCheck {
     let is_majority = |count: usize| count * 2 > listed;
-    let of = |cluster: ClusterId| responses.iter().filter(move |(_, other)| **other == cluster);
+    let members_of = |cluster: ClusterId| responses.iter().filter(move |(_, other)| **other == cluster);
     // One foreign replica in the list must not stop the replicas that belong together.
-    if is_majority(1 + of(mine).count()) {
+    if is_majority(1 + members_of(mine).count()) {
         return ClusterCheck::Ours;
     }
     let others = responses
         .values()
-        .find(|other| **other != mine && is_majority(of(**other).count()));
+        .find(|other| **other != mine && is_majority(members_of(**other).count()));
     let Some(other) = others else {
         return ClusterCheck::Unknown;
     };
-    let names: Vec<String> = of(*other).map(|(name, _)| name.to_string()).collect();
+    let names: Vec<String> = members_of(*other).map(|(name, _)| name.to_string()).collect();
     ClusterCheck::Foreign(format!(
         "the data directory belongs to another cluster: its cluster id is {mine}, but the cluster id of {} \
          is {other}; give this replica the directory that it had in their cluster, or the replica list of \

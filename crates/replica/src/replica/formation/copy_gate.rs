@@ -1,8 +1,8 @@
-//! Holds a restarting replica back while its data directory may be a copy.
+//! Blocks a restarting replica while its data directory may be a copy.
 //!
-//! A replica that is held here runs no Raft, opens no liveness link and returns no hello on one. So it cannot
-//! vote or lead, and no peer takes it as a hint. It passes when it is at its address in the membership, and
-//! its peers know of no second process and of no entries that it has lost.
+//! A blocked replica runs no Raft, and neither opens nor accepts liveness links. So it cannot vote or lead,
+//! and no peer learns its address. It may start when it is at its address in the membership, and its peers
+//! know of no second process and of no entries that it has lost.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const PEER_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Destination {
     ThisProcess,
-    /// Another process with this data directory's incarnation.
+    /// Another process with this data directory's id (incarnation).
     Original,
     Unknown,
 }
@@ -53,8 +53,8 @@ impl CopyGate<'_> {
         let node = self.check.me.node;
         let members = self.stored_members().await.map_err(Fault::Store)?;
         let (own, peers): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| member.node == node);
-        // A replica that is not a member yet dials no peer. One that is the only member has none to disturb,
-        // and none that could move it.
+        // A replica that is not a member yet dials no peer. A sole member has no peer to disturb, and no peer
+        // that could update its address.
         let Some(own) = own.first().filter(|_| !peers.is_empty()) else {
             return Ok(());
         };
@@ -79,7 +79,7 @@ impl CopyGate<'_> {
                 Destination::Original => ", where another process with its identity responded",
                 _ => "",
             };
-            self.hold(format!(
+            self.report_blocked(format!(
                 "this replica is not at its address in the membership, so it takes no part in the cluster: it is \
                  configured as {configured}, and the membership has {address}{original}. If it has moved, run `etcdctl \
                  member update ID --peer-urls http://{configured}` against another member. If its data directory is a \
@@ -93,8 +93,8 @@ impl CopyGate<'_> {
         }
     }
 
-    /// Returns when a member has called this replica. The member has no hint for it, so its address in the
-    /// current membership leads here: after `member update`, or through NAT.
+    /// Returns when a member has called this replica. The caller knows no other address for this replica, so
+    /// the address in the current membership leads here: after `member update`, or through NAT.
     async fn called_here(&self) {
         let is_for_me = |call: &Option<Caller>| call.is_some_and(|caller| caller.to == self.check.me.node);
         // The sender lives as long as the formation.
@@ -106,7 +106,7 @@ impl CopyGate<'_> {
     }
 
     async fn destination(&self, address: &str) -> Destination {
-        // Without a lookup: the name of a replaced pod is stale for a while.
+        // Skip the DNS lookup, because the record of a replaced pod is stale for a while.
         if self.is_configured(address) {
             return Destination::ThisProcess;
         }
@@ -128,7 +128,7 @@ impl CopyGate<'_> {
                 Finding::NoCopy => return,
                 Finding::Undecided => sleep(ROUND_PAUSE).await,
                 Finding::Copy(copied) => {
-                    self.hold(copied.to_string());
+                    self.report_blocked(copied.to_string());
                     return pending().await;
                 }
             }
@@ -143,14 +143,15 @@ impl CopyGate<'_> {
     }
 
     /// Reports the reason in the log and in `/readyz`.
-    fn hold(&self, why: String) {
+    fn report_blocked(&self, why: String) {
         if self.formation.waiting.send_replace(why.clone()) != why {
             tracing::warn!("{why}");
         }
     }
 
-    /// The latest membership in the data directory. The applied one is taken if it has this replica where it
-    /// is configured, which saves reading the log. It can be older, as after a crash during the log's replay.
+    /// The latest membership in the data directory. The applied membership is used if it has this replica's
+    /// configured address, which saves reading the log. It can be older than the log's, as after a crash
+    /// during the log's replay.
     async fn stored_members(&self) -> Result<Vec<Member>, StoreError> {
         let store = &self.check.store;
         let mut members = applied_members(&store.facts().memberships, store.snapshot().as_ref());

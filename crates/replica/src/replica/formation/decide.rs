@@ -27,8 +27,8 @@ pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<D
 /// Whether a replica called `name` may use a directory that was created under another name. `members` are
 /// those stored in it.
 ///
-/// The list must not show that the directory is another member's, or a cluster of one that is mistaken for
-/// part of a larger one.
+/// It may not if the list still has the old name, or if the directory holds a cluster of one and the list has
+/// several replicas, unless the stored membership already has the new name.
 pub(super) fn may_rename(
     name: &MemberName,
     directory: &Directory,
@@ -44,8 +44,8 @@ pub(super) fn may_rename(
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Placement {
     pub(crate) directory: Directory,
-    /// The founders, for the first log entry. `None` if the log has that entry or will get it from the
-    /// leader.
+    /// The founders (initial members), for the first log entry. `None` if the log has that entry or will get
+    /// it from the leader.
     pub(crate) initial: Option<BTreeMap<NodeId, Member>>,
 }
 
@@ -55,15 +55,13 @@ pub(super) enum Decision {
     Placement(Placement),
     /// Ask to join this cluster as a new member.
     Join(ClusterId),
-    /// Wait, for this reason.
     Wait(String),
 }
 
-/// The replica that decides.
 pub(super) struct Me<'a> {
     pub(super) name: &'a MemberName,
     pub(super) incarnation: Incarnation,
-    /// It never forms a cluster.
+    /// The replica only joins a cluster, and never forms one.
     pub(super) joins: bool,
     /// Its saved identity, if it stopped between saving that and writing its first log entry.
     pub(super) directory: Option<&'a Directory>,
@@ -234,7 +232,7 @@ fn follow_existing(
 
 /// The cluster id that all founders compute: a hash of their names and incarnations.
 ///
-/// Incarnations are random, so two clusters never share an id by accident.
+/// Incarnations are the random ids of data directories, so two clusters never share an id by accident.
 fn cluster_id(members: &BTreeMap<NodeId, Member>) -> ClusterId {
     let mut hash = Xxh3::new();
     for member in members.values() {

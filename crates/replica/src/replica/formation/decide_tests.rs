@@ -9,13 +9,13 @@ fn name(name: &str) -> MemberName {
 }
 
 fn listed(replicas: &[&str]) -> Vec<MemberConfig> {
-    let one = |replica: &&str| MemberConfig {
+    let config = |replica: &&str| MemberConfig {
         name: name(replica),
         peer_address: format!("{replica}:1"),
         liveness_address: format!("{replica}:2"),
         client_address: format!("{replica}:3"),
     };
-    replicas.iter().map(one).collect()
+    replicas.iter().map(config).collect()
 }
 
 fn empty(incarnation: u128) -> PeerIdentity {
@@ -34,7 +34,7 @@ fn empty(incarnation: u128) -> PeerIdentity {
     }
 }
 
-/// A member of cluster 7 that knows `a` with this directory.
+/// A member of cluster 7 whose membership has `a` with this incarnation (data directory id), or is empty.
 fn member_of_7(a: Option<Incarnation>) -> PeerIdentity {
     let members = a
         .into_iter()
@@ -96,7 +96,7 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
         decide(&me, &list, &responses.into(), &[])
     };
     let Decision::Placement(placement) = decide_with("reported:9") else {
-        panic!("they form a cluster");
+        panic!("no cluster was formed");
     };
     let members = placement.initial.expect("the first members").into_values();
     let addresses: Vec<_> = members.map(|member| member.client_address).collect();
@@ -105,10 +105,10 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
 }
 
 /// The cluster that `a`, `b` and `c` with these directories form.
-fn of_these_three() -> ClusterId {
+fn abc_cluster_id() -> ClusterId {
     match decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) {
         Decision::Placement(placement) => placement.directory.cluster,
-        other => panic!("they form none: {other:?}"),
+        other => panic!("no cluster was formed: {other:?}"),
     }
 }
 
@@ -121,64 +121,64 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
         name: name("a"),
     };
     let begun = |incarnation| PeerIdentity {
-        cluster: Some(of_these_three()),
+        cluster: Some(abc_cluster_id()),
         ..empty(incarnation)
     };
     let cases: &[(&str, ClusterId, &[(&str, PeerIdentity)], &[&str], &str)] = &[
         (
             "the others are empty",
-            of_these_three(),
+            abc_cluster_id(),
             &[("b", empty(0xb)), ("c", empty(0xc))],
             &[],
             "forms",
         ),
         (
-            "all stopped there",
-            of_these_three(),
+            "all stopped before their first log entry",
+            abc_cluster_id(),
             &[("b", begun(0xb)), ("c", begun(0xc))],
             &[],
             "forms",
         ),
         (
-            "one is not there",
-            of_these_three(),
+            "c does not respond",
+            abc_cluster_id(),
             &[("b", begun(0xb))],
             &["c"],
             "waits: waiting for c",
         ),
         (
-            "one has begun the log",
+            "c has written the first entry",
             ClusterId(7),
             &[("b", member_of_7(None)), ("c", member_of_7(Some(MINE)))],
             &[],
             "forms",
         ),
         (
-            "one runs",
+            "c has committed the first entry",
             ClusterId(7),
             &[
                 ("b", member_of_7(None)),
                 ("c", committed(member_of_7(Some(MINE)))),
             ],
             &[],
-            "goes on",
+            "follows",
         ),
         (
-            "one runs with another directory of ours",
+            "b knows a with another data directory",
             ClusterId(7),
             &[("b", member_of_7(Some(Incarnation(9))))],
             &["c"],
-            "goes on",
+            "follows",
         ),
         (
-            "one is of another cluster",
-            of_these_three(),
+            "b belongs to another cluster",
+            abc_cluster_id(),
             &[("b", member_of_7(None))],
             &["c"],
-            "goes on",
+            "follows",
         ),
         (
-            "one was wiped",
+            "c was wiped",
             ClusterId(7),
             &[("b", member_of_7(None)), ("c", empty(0xc))],
             &[],
@@ -194,7 +194,7 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
                 if placement.initial.is_some() {
                     "forms"
                 } else {
-                    "goes on"
+                    "follows"
                 }
                 .to_owned()
             }
@@ -240,12 +240,12 @@ fn an_empty_replica_waits_forms_or_joins() {
         members_settled,
         ..member_of_7(Some(MINE))
     };
-    let of_another = PeerIdentity {
+    let in_cluster_8 = PeerIdentity {
         cluster: Some(ClusterId(8)),
         ..member_of_7(Some(MINE))
     };
     let begun = PeerIdentity {
-        cluster: Some(of_these_three()),
+        cluster: Some(abc_cluster_id()),
         ..empty(0xb)
     };
     let cases: &[(&str, &[(&str, PeerIdentity)], &[&str], &str)] = &[
@@ -266,73 +266,73 @@ fn an_empty_replica_waits_forms_or_joins() {
             "all are empty",
             &[("b", empty(0xb)), ("c", empty(0xc))],
             &[],
-            "place: node 1, forms",
+            "member: node 1, forms",
         ),
         (
-            "one has formed with us",
+            "b has formed a cluster with a",
             &[("b", member_of_7(Some(MINE)))],
             &["c"],
-            "place: node 1, forms",
+            "member: node 1, forms",
         ),
         (
-            "one has formed with us and there is a leader",
+            "b has formed a cluster with a, and it has a leader",
             &[("b", committed(member_of_7(Some(MINE))))],
             &["c"],
-            "place: node 1, goes along",
+            "member: node 1, follows",
         ),
         (
-            "one has formed with another directory of ours",
+            "b knows a with another data directory",
             &[("b", member_of_7(Some(Incarnation(9))))],
             &["c"],
             "join: cluster 7",
         ),
         (
-            "one belongs to a cluster without us",
+            "b belongs to a cluster without a",
             &[("b", foreign)],
             &["c"],
             "join: cluster 7",
         ),
         (
-            "admitted, and that is committed",
+            "a's admission is committed",
             &[("b", at(9, true))],
             &["c"],
-            "place: node 1, goes along",
+            "member: node 1, follows",
         ),
         (
-            "admitted, perhaps",
+            "a's admission is not committed",
             &[("b", at(9, false))],
             &["c"],
             "join: cluster 7",
         ),
         (
-            "admitted, as one of them knows for certain",
+            "only c knows that a's admission is committed",
             &[("b", at(9, false)), ("c", at(9, true))],
             &[],
-            "place: node 1, goes along",
+            "member: node 1, follows",
         ),
         (
             "two clusters",
-            &[("b", member_of_7(Some(MINE))), ("c", of_another)],
+            &[("b", member_of_7(Some(MINE))), ("c", in_cluster_8)],
             &[],
             "wait: waiting for the peers to belong to one cluster",
         ),
         (
-            "one is starting, and one is not there",
+            "b is starting, and c does not respond",
             &[("b", member_of_7(None))],
             &["c"],
             "wait: waiting for c",
         ),
         (
-            "one is starting, and one was wiped like us",
+            "b is starting, and c was wiped like a",
             &[("b", member_of_7(None)), ("c", empty(0xc))],
             &[],
             "wait: waiting for the members of the cluster that b belongs to",
         ),
         (
-            "one stopped before its log began",
+            "b stopped before its first log entry",
             &[("b", begun), ("c", empty(0xc))],
             &[],
-            "place: node 1, forms",
+            "member: node 1, forms",
         ),
     ];
     for (case, responses, missing, want) in cases {
@@ -343,9 +343,9 @@ fn an_empty_replica_waits_forms_or_joins() {
                 let how = if placement.initial.is_some() {
                     "forms"
                 } else {
-                    "goes along"
+                    "follows"
                 };
-                format!("place: node {}, {how}", placement.directory.node)
+                format!("member: node {}, {how}", placement.directory.node)
             }
         };
         assert!(got.starts_with(want), "{case}: {got}");
@@ -383,7 +383,7 @@ fn all_founders_compute_the_same_cluster() {
 #[test]
 fn a_late_founder_starts_with_the_same_members() {
     let Decision::Placement(first) = decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) else {
-        panic!("it does not form")
+        panic!("a does not form a cluster")
     };
     let members = first.initial.expect("the first members");
     let begun = PeerIdentity {
@@ -392,7 +392,7 @@ fn a_late_founder_starts_with_the_same_members() {
         ..empty(0xb)
     };
     let Decision::Placement(second) = decide_for_a(&[("b", begun)], &["c"]) else {
-        panic!("it does not go along")
+        panic!("a does not adopt b's members")
     };
     assert_eq!(second.directory, first.directory);
     assert_eq!(second.initial, Some(members));

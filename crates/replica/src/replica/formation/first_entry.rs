@@ -1,8 +1,8 @@
 //! Writes the first entry of a new cluster's log.
 //!
-//! Every founder writes the same entry before Raft starts, so any majority can elect a leader. openraft's
-//! `initialize` would give each founder its own entry and make it campaign at once, so that the last one
-//! deposes the first leader.
+//! Every founder (initial member) writes the same entry before Raft starts, so any majority can elect a
+//! leader. openraft's `initialize` would give each founder its own entry and make it campaign at once, so
+//! that the last one deposes the first leader.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use quorate_types::{ClusterId, Member, MemberName, NodeId};
 use super::survivors::ADVICE;
 use crate::consensus::transport::identify::{Joining, join};
 
-/// A redirect leads to the leader; one more when it has just changed.
+/// Allows one redirect to the leader, and another in case the leader has just changed.
 const REDIRECTS_MAX: usize = 3;
 
 pub(super) enum NotJoined {
@@ -28,16 +28,16 @@ pub(super) struct JoinRequest<'a> {
 impl JoinRequest<'_> {
     /// Tries each of `contacts`, the names and peer addresses of members. Returns the new node id.
     pub(super) async fn send(&self, contacts: &[(MemberName, String)]) -> Result<NodeId, NotJoined> {
-        let mut last = String::new();
+        let mut last_reason = String::new();
         for (name, address) in contacts {
             match self.follow_redirects(address.clone()).await {
                 Err(NotJoined::Waiting(why)) => {
-                    last = format!("waiting to join the cluster that {name} belongs to: {why}");
+                    last_reason = format!("waiting to join the cluster that {name} belongs to: {why}");
                 }
                 result => return result,
             }
         }
-        Err(NotJoined::Waiting(last))
+        Err(NotJoined::Waiting(last_reason))
     }
 
     async fn follow_redirects(&self, mut address: String) -> Result<NodeId, NotJoined> {

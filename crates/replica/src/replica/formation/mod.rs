@@ -4,13 +4,14 @@
 //! and have the same list; each then computes the same members and cluster id. If a peer's cluster already
 //! names this directory, the replica takes that member's node id. Otherwise it joins under a new one.
 //!
-//! The list may name only a part of a cluster that has grown. So a replica also forms none beside the
-//! [`survivors`] of another, which dial it or are found among the other pods of its [`stateful_set`].
+//! The list may name only a part of a cluster that has grown. So a replica also forms no cluster if it knows
+//! of members of an existing one ([`survivors`]), which dial it or are found among the other pods of its
+//! [`stateful_set`].
 //!
 //! A replica with data reports its cluster from the moment it starts. Otherwise two wiped replicas could form
 //! a new cluster with it. It stops if a majority of its list belongs to another cluster. If the power failed
-//! between saving the identity and the first entry, the cluster is formed again, with the same result. A
-//! directory that is a copy goes no further than the [`copy_gate`].
+//! between saving the identity and the first entry, the cluster is formed again, with the same result. The
+//! [`copy_gate`] blocks a replica whose directory is a copy.
 
 pub(crate) mod cluster_check;
 pub(crate) mod copy_gate;
@@ -61,13 +62,13 @@ const LOG_EVERY: Duration = Duration::from_secs(5);
 /// requests and a sync. The candidate gives up earlier, and retries.
 const VOTE_HOLD_MAX: Duration = Duration::from_millis(500);
 
-/// The state of forming or joining a cluster, and the [`Group`] once that is done.
+/// The state of forming or joining a cluster, and then the running member's components ([`Group`]).
 pub(crate) struct Formation {
     name: MemberName,
     incarnation: Incarnation,
     boot: BootId,
     listed: Vec<MemberConfig>,
-    /// It never forms a cluster.
+    /// The replica only joins a cluster, and never forms one.
     joins: bool,
     etcd_membership: bool,
     stateful_set: Option<StatefulSet>,
@@ -128,7 +129,6 @@ impl Formation {
             || self.group().is_some_and(is_in_membership)
     }
 
-    /// The group, once this replica is part of one.
     pub(crate) fn group(&self) -> Option<&Arc<Group>> {
         self.group.get()
     }
@@ -275,7 +275,7 @@ impl Formation {
                 (is_new && missing.is_empty()).then(|| all_empty_since.unwrap_or_else(Instant::now));
             let all_empty_for = all_empty_since.map(|since: Instant| since.elapsed());
             let survey = match &self.stateful_set {
-                // A listed pod that stays away must not keep the others from joining a recovered one.
+                // Survey even if a listed pod stays down, so that the rest can find a recovered pod.
                 Some(set) if is_new && (missing.is_empty() || started.elapsed() > DNS_CACHE_MAX) => {
                     set.survey(network).await
                 }
@@ -313,7 +313,7 @@ impl Formation {
         }
     }
 
-    /// As etcd does, the replica exits: a playbook takes a running process for a member.
+    /// As etcd does, the replica exits: deployment scripts assume that a running process is a member.
     fn not_added(&self) -> Fault {
         let why = format!(
             "the cluster has no member with the peer address {address}; run `etcdctl member add {} --peer-urls URL` \
@@ -334,8 +334,8 @@ impl Formation {
         responses.extend(members.map(|(name, pod)| (name.clone(), pod.clone())));
     }
 
-    /// Why this replica must not take `placement` now. `all_empty_for` is set if it would be the first to
-    /// form the cluster.
+    /// Why this replica must not use `placement` yet. `all_empty_for` is set if it would be the first to form
+    /// the cluster.
     fn reason_to_wait(
         &self,
         placement: &Placement,

@@ -40,22 +40,22 @@ pub(super) struct StatefulSet {
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) responses: BTreeMap<MemberName, PeerIdentity>,
-    /// Names a pod that exists and does not respond.
+    /// A message about a pod that exists and does not respond.
     silent: Option<String>,
     /// Describes what a stale DNS response may hide.
-    doubt: Option<String>,
+    dns_warning: Option<String>,
 }
 
 impl Survey {
     /// Why no cluster may be formed yet, when the listed pods have been known as empty for `waited`.
     pub(super) fn reason_to_wait(&self, waited: Duration) -> Option<String> {
-        let doubt = self.doubt.clone().filter(|_| waited < DNS_CACHE_MAX);
-        self.silent.clone().or(doubt)
+        let dns_warning = self.dns_warning.clone().filter(|_| waited < DNS_CACHE_MAX);
+        self.silent.clone().or(dns_warning)
     }
 
     /// Whether there was no trace of another pod.
     pub(super) fn is_empty(&self) -> bool {
-        self.responses.is_empty() && self.silent.is_none() && self.doubt.is_none()
+        self.responses.is_empty() && self.silent.is_none() && self.dns_warning.is_none()
     }
 }
 
@@ -86,13 +86,13 @@ impl StatefulSet {
         if !unknown.is_empty() {
             for address in &self.listed {
                 if !remove_all(&mut unknown, &lookup(address, network).await) {
-                    survey.doubt = Some(format!(
+                    survey.dns_warning = Some(format!(
                         "waiting for DNS: {} does not include {address} yet, so it may lack other pods too",
                         self.service
                     ));
                 }
             }
-            if unknown.is_empty() && survey.doubt.is_none() {
+            if unknown.is_empty() && survey.dns_warning.is_none() {
                 return survey;
             }
         }
@@ -101,7 +101,7 @@ impl StatefulSet {
             match self.ask_by_address(pod, network).await {
                 Some((name, response)) => _ = survey.responses.insert(name, response),
                 None => {
-                    survey.doubt = Some(format!(
+                    survey.dns_warning = Some(format!(
                         "waiting for the pod at {pod}, which may belong to a cluster"
                     ))
                 }
@@ -142,14 +142,14 @@ impl StatefulSet {
         }
     }
 
-    /// Asks a pod whose own name is stale. It responds only to its name, so each one is tried.
+    /// Asks a pod whose DNS record is stale. A pod responds only to its own name, so all names are tried.
     async fn ask_by_address(
         &self,
         pod: SocketAddr,
         network: &Arc<dyn Network>,
     ) -> Option<(MemberName, PeerIdentity)> {
-        let below = Arc::clone(network);
-        let direct: Arc<dyn Network> = Arc::new(Direct { pod, below });
+        let inner = Arc::clone(network);
+        let direct: Arc<dyn Network> = Arc::new(Direct { pod, inner });
         let mut asked = Vec::new();
         for (name, address) in &self.unlisted {
             asked.push(identify_peer(name, address, &direct));
@@ -175,19 +175,19 @@ fn remove_all(set: &mut BTreeSet<SocketAddr>, addresses: &[SocketAddr]) -> bool 
 /// Dials one pod, whatever a name resolves to. TLS still verifies the name.
 struct Direct {
     pod: SocketAddr,
-    below: Arc<dyn Network>,
+    inner: Arc<dyn Network>,
 }
 
 impl Network for Direct {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        self.below.resolve(address)
+        self.inner.resolve(address)
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        self.below.dial_place(self.pod, address)
+        self.inner.dial_place(self.pod, address)
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        self.below.listen(address)
+        self.inner.listen(address)
     }
 }

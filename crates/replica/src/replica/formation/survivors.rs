@@ -1,5 +1,5 @@
-//! The members of existing clusters that a replica without a cluster has met. It forms no cluster beside
-//! them. No I/O.
+//! Tracks survivors: members of existing clusters that an empty replica has heard from. While it knows of a
+//! survivor, the replica does not form a new cluster. No I/O.
 //!
 //! A survivor is remembered until it responds with an empty directory, or this process ends. A timeout would
 //! let the empty replicas form a cluster just when an operator has stopped the survivors in order to recover
@@ -64,7 +64,7 @@ impl Survivors {
         dialled.chain(self.responders.values().copied()).collect()
     }
 
-    /// Why the cluster `new` must not be formed, by what this replica or one of its peers has met. Founders
+    /// Why the cluster `new` must not be formed, given the survivors known here or to a peer. Initial members
     /// of `new` that are ahead of this replica dial it too, and do not count.
     pub(super) fn reason_to_wait(
         &self,

@@ -70,7 +70,8 @@ async fn propose_one(group: &Group, proposal: Proposal, arrived: Instant) -> Res
 }
 
 /// The read index for a read that arrived before this call. `two_node_with` is the calling follower, if it
-/// will check the response against its own vote.
+/// will check that it still follows this leader. If the two are a majority, that replaces the heartbeat
+/// round.
 pub(crate) async fn read_index(
     group: &Group,
     two_node_with: Option<NodeId>,
@@ -82,7 +83,7 @@ pub(crate) async fn read_index(
     {
         return Ok(conditional);
     }
-    let confirmed = group.barrier.pass(Instant::now() + timeout).await?;
+    let confirmed = group.barrier.wait(Instant::now() + timeout).await?;
     Ok(Conditional {
         value: confirmed.index,
         if_follows: None,

@@ -1,4 +1,4 @@
-//! The server on the peer port. It checks each caller, and passes the call to the layer that handles it.
+//! The server on the peer port. It checks each caller's cluster and node id, and dispatches the call.
 
 pub(crate) mod forwarded;
 pub(crate) mod port;

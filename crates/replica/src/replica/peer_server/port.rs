@@ -40,7 +40,7 @@ pub(crate) fn serve(
     listener: Listener,
     task_group: &TaskGroup,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let (stop, tasks) = (task_group.stop(), task_group.tasks());
+    let (stop, tasks) = (task_group.stop_token(), task_group.tasks());
     async move {
         let calls = PeerServer::new(service)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -135,7 +135,7 @@ impl Connection {
         }
     }
 
-    /// A write that has to wait fails, too, once the replica stops.
+    /// Turns a pending write into an error once the replica stops.
     fn or_stopped<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if written.is_pending() {
             self.poll_stopped(cx)?;
@@ -202,7 +202,7 @@ mod tests {
 
     fn connection(stream: Stream, task_group: &TaskGroup) -> Connection {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        Connection::new(stream, permit, &task_group.stop(), &task_group.tasks())
+        Connection::new(stream, permit, &task_group.stop_token(), &task_group.tasks())
     }
 
     #[tokio::test(start_paused = true)]
@@ -213,7 +213,7 @@ mod tests {
             ("the previous release's direct protocol", b"Q", false, at_once),
             ("nothing", b"", false, PREFACE_TIMEOUT),
             ("one byte", b"P", false, PREFACE_TIMEOUT),
-            ("all but one", &PREFACE[..23], false, PREFACE_TIMEOUT),
+            ("truncated preface", &PREFACE[..23], false, PREFACE_TIMEOUT),
             ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, at_once),
             ("TLS", &[0x16, 3, 1], false, at_once),
         ];
@@ -258,9 +258,9 @@ mod tests {
         // Like hyper, the reader waits for more bytes, is woken by the error, and drops the connection.
         let reader = tokio::spawn(async move { connection.read(&mut [0; 4]).await });
         task_group.end().await;
-        assert!(reader.is_finished(), "the end waits for the connection");
-        let error = reader.await.expect("no panic").expect_err("it broke");
+        assert!(reader.is_finished(), "`end` waits for the connection");
+        let error = reader.await.expect("no panic").expect_err("the read fails");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
-        assert_eq!(dialed.read(&mut four).await.expect("closed in order"), 0);
+        assert_eq!(dialed.read(&mut four).await.expect("a clean close"), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Passes a peer's request for a report to the server, which builds it away from the threads of consensus.
+//! Forwards a peer's request for a console status report to the server, which builds it off the Raft threads.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The gRPC service for peers.
 //!
-//! A call passes only if its cluster, node ids and data directory match what this replica knows.
+//! A call is accepted only if its cluster, node ids and data directory match what this replica knows.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -24,7 +24,6 @@ use crate::requests::messages;
 use crate::services::leases::lease_messages;
 use crate::services::members::forward::change_on_leader;
 
-/// The gRPC service on the peer port. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) formation: Arc<Formation>,
@@ -57,7 +56,7 @@ impl PeerService {
 
     /// Checks a request for a vote or a pre-vote.
     async fn admit_candidate(&self, request: &Request<wire::VoteRequest>) -> Result<&Consensus, Status> {
-        // Before the wait, during which the candidate may give up.
+        // Record the call first, because the candidate may give up during the following wait.
         self.formation.note_call(request.metadata());
         self.formation.receive_candidate().await;
         let (consensus, caller) = self.admit(request)?;
@@ -76,16 +75,16 @@ impl PeerService {
 
     /// Serves a member's requests one at a time, over a stream that stays open. `handle` also gets the
     /// member's node id.
-    fn serve_stream<Q, A, F, Handled>(
+    fn serve_stream<Req, Resp, F, Handled>(
         &self,
-        request: Request<Streaming<Q>>,
+        request: Request<Streaming<Req>>,
         handle: F,
-    ) -> Result<Response<ResponseStream<A>>, Status>
+    ) -> Result<Response<ResponseStream<Resp>>, Status>
     where
-        Q: Send + 'static,
-        A: Send + 'static,
-        F: Fn(Arc<Group>, NodeId, Q) -> Handled + Copy + Send + 'static,
-        Handled: Future<Output = Result<A, Status>> + Send,
+        Req: Send + 'static,
+        Resp: Send + 'static,
+        F: Fn(Arc<Group>, NodeId, Req) -> Handled + Copy + Send + 'static,
+        Handled: Future<Output = Result<Resp, Status>> + Send,
     {
         let (group, from) = self.admit_member(&request)?;
         let responses = request.into_inner().then(move |message| {
@@ -177,7 +176,7 @@ impl Peer for PeerService {
         use wire::join_response::Result as Joined;
         let result = match group.members.admit(applicant).await {
             Ok(node) => {
-                // The new member dials no peer until it has received the membership from here.
+                // Remember the source address: the new member dials no peer until it has the membership.
                 if let Some(source) = source {
                     group.consensus.peer_table.locations.hint(node, source.ip());
                 }

@@ -1,4 +1,5 @@
-//! Serves the requests that members send on behalf of their readers and lease holders.
+//! Serves followers' read index and lease requests. On the wire, `patience_ms` is the timeout, and `vouches`
+//! means that the follower will itself check that it still follows this leader.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(crate) async fn read_index(
     Ok(to_read_index(result))
 }
 
-/// Only leaders of the previous release send this request.
+/// Returns this replica's vote. Only leaders of the previous release request it.
 pub(crate) async fn saved_vote(group: Arc<Group>, _: NodeId, _: wire::Blank) -> Result<wire::Vote, Status> {
     // A replica that has not voted reports term 0, which has no leader.
     let vote = voted_for(&*group.store).map(to_leader_term);

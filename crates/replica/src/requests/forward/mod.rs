@@ -35,13 +35,13 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::peers::Peers;
 use crate::state::applied::AppliedState;
-use request_ids::{OpenRequest, RequestIds};
+use request_ids::{IssuedId, RequestIds};
 use retry::{Attempt, Next, next_step};
 use writes::{ForwardedWrites, ForwardedWritesTask};
 
 /// The pause before a write is resent to the same leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
-/// The most request ids that one write may use. It needs another only when the state machine has evicted the
+/// The most request ids that one write may use. It needs a new id only when the state machine has evicted the
 /// id's client, and a cluster that keeps doing so is broken.
 const REQUEST_IDS_MAX: u32 = 4;
 /// The request id with the longest encoding, used to size a write that has no id yet.
@@ -90,7 +90,6 @@ pub(crate) struct ForwarderTasks {
 }
 
 impl ForwarderTasks {
-    /// Forwards until the replica stops.
     pub(crate) async fn run(self) {
         let writes = self.writes.run(self.stop.clone());
         let reads = self.reads.run(self.stop);
@@ -99,7 +98,6 @@ impl ForwarderTasks {
 }
 
 impl Forwarder {
-    /// Returns the handle and its background tasks.
     pub(crate) fn new(parts: Parts) -> (Self, ForwarderTasks) {
         let Parts {
             me,
@@ -153,14 +151,14 @@ impl Forwarder {
         command: &Command,
         deadline: Instant,
     ) -> Result<(Outcome, Index), Unavailable> {
-        let taken = self.request_ids.take();
+        let free_id = self.request_ids.take();
         let entry = self.encode(
             command,
-            Some(taken.as_ref().map_or(LARGEST_REQUEST_ID, OpenRequest::request)),
+            Some(free_id.as_ref().map_or(LARGEST_REQUEST_ID, IssuedId::request)),
         );
-        // Admit it before any wait, because the command already occupies memory.
+        // Reserve capacity before any wait, because the command already occupies memory.
         let _permit = self.admission.admit(entry.len())?;
-        let (mut id, mut encoded) = match taken {
+        let (mut id, mut encoded) = match free_id {
             Some(id) => (id, Some(entry)),
             None => (self.next_request_id(deadline).await?, None),
         };
@@ -182,7 +180,7 @@ impl Forwarder {
                 }
                 Next::GiveUp(why) => return Err(why),
                 Next::NewRequestId | Next::Retry => {
-                    self.request_ids.forgotten(&id);
+                    self.request_ids.remove_client(&id);
                     id = self.next_request_id(deadline).await?;
                 }
             }
@@ -197,14 +195,14 @@ impl Forwarder {
     pub(crate) async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
         let is_leader = self.leadership.borrow().is_me;
         if is_leader {
-            match self.barrier.pass(deadline).await {
+            match self.barrier.wait(deadline).await {
                 Ok(confirmed) => return Ok(self.applied_state.image_with(confirmed.index)),
                 // The leader has changed, so forward the read.
                 Err(Unavailable::NotLeader { .. }) => {}
                 Err(why) => return Err(why),
             }
         }
-        let index = self.reads.pass(deadline).await?;
+        let index = self.reads.wait(deadline).await?;
         Ok(self.applied_state.image_with(index))
     }
 
@@ -275,7 +273,7 @@ impl Forwarder {
     }
 
     /// Takes a request id, registering another client first if necessary.
-    async fn next_request_id(&self, deadline: Instant) -> Result<OpenRequest, Unavailable> {
+    async fn next_request_id(&self, deadline: Instant) -> Result<IssuedId, Unavailable> {
         let timed_out = || deadline_error(false, &self.leadership.borrow());
         loop {
             if let Some(id) = self.request_ids.take() {
@@ -302,7 +300,7 @@ impl Forwarder {
                     outcome: Some(Ok(_)), ..
                 } => {
                     tracing::debug!(%client, "registered this replica as a client, to forward writes");
-                    self.request_ids.registered(client);
+                    self.request_ids.add_client(client);
                 }
                 Next::Respond {
                     outcome: Some(Err(Rejection::ClientLimit)),

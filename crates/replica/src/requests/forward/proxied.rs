@@ -35,8 +35,8 @@ impl Forwarder {
                 }
                 Next::NewRequestId | Next::Retry => is_registered = true,
             }
-            // An evicted client cannot register again, so this never revives an id whose results were
-            // forgotten.
+            // An evicted client cannot register again, so this never revives an id whose cached results were
+            // discarded.
             let register = Command::RegisterClient { client };
             match self
                 .send_with_retries(&register, &|| None, None, &mut false, deadline)

@@ -6,7 +6,7 @@
 //!
 //! So a response is passed on only when no other request in flight ends at the same entry, and no request is
 //! created until openraft has processed it. A later response covers those that were withheld. Conflicts and
-//! errors pass at once: they end the stream.
+//! errors are forwarded at once: they end the stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -33,7 +33,6 @@ pub(crate) struct OrderedResponses<S> {
     order: Arc<Order>,
 }
 
-/// The state that the requests and responses share.
 #[derive(Default)]
 pub(crate) struct Order(Mutex<State>);
 
@@ -184,15 +183,15 @@ mod tests {
     fn a_response_is_withheld_while_another_request_ends_at_the_same_entry() {
         type Case<'a> = (&'a str, &'a [(u64, u64)], &'a [Option<u64>]);
         let cases: [Case; 4] = [
-            ("entries", &[(0, 3), (3, 5)], &[Some(3), Some(5)]),
+            ("only entries", &[(0, 3), (3, 5)], &[Some(3), Some(5)]),
             (
-                "a commit index behind its entries",
+                "an empty append follows entries",
                 &[(0, 3), (3, 3), (3, 5)],
                 &[None, Some(3), Some(5)],
             ),
-            ("two of them", &[(3, 3), (3, 3), (3, 3)], &[None, None, Some(3)]),
+            ("empty appends", &[(3, 3), (3, 3), (3, 3)], &[None, None, Some(3)]),
             (
-                "entries behind a commit index",
+                "entries follow an empty append",
                 &[(3, 3), (3, 5)],
                 &[Some(3), Some(5)],
             ),
@@ -210,7 +209,7 @@ mod tests {
                 let response = responses.next().now_or_never().flatten()?;
                 response
                     .expect("a response")
-                    .expect("a good one")
+                    .expect("a matching log")
                     .map(|id| id.index())
             });
             assert_eq!(seen.collect::<Vec<_>>(), want, "{name}");
@@ -230,9 +229,9 @@ mod tests {
             requests.next().now_or_never().is_none(),
             "openraft is processing the response"
         );
-        assert!(responses.next().now_or_never().is_none(), "there are no more");
+        assert!(responses.next().now_or_never().is_none(), "no responses remain");
         let second = requests.next().now_or_never();
-        assert!(second.flatten().is_some(), "it has processed the response");
+        assert!(second.flatten().is_some(), "openraft has processed the response");
     }
 
     #[test]

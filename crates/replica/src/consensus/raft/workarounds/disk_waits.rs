@@ -24,8 +24,8 @@ struct State {
 }
 
 impl DiskWaits {
-    /// A wait is followed by a grace period of the same length, but at most `grace_max`. In it the winner's
-    /// first heartbeat can arrive.
+    /// A wait is followed by a grace period of the same length, but at most `grace_max`. It gives the new
+    /// leader's first heartbeat time to arrive.
     pub(crate) fn new(grace_max: Duration) -> Self {
         let state = State {
             is_waiting: false,
@@ -49,7 +49,7 @@ impl DiskWaits {
         result
     }
 
-    /// Runs the exchange `pre_vote`, unless a wait or its grace period includes its start or its end.
+    /// Runs `pre_vote`. Returns `None` if it starts or ends during a disk wait or the following grace period.
     pub(crate) async fn unless_waiting<T>(&self, pre_vote: impl Future<Output = T>) -> Option<T> {
         if self.is_recent() {
             return None;

@@ -4,8 +4,9 @@
 //! reads and depose a healthy leader. Here a follower responds from its store's state, and passes the
 //! heartbeat on in the background.
 //!
-//! Such a response claims no entry. It only shows that the follower had not voted for a later candidate when
-//! the heartbeat arrived, which is all that a read needs: the store has a vote before any peer learns of it.
+//! Such a response acknowledges no entry. It only shows that the follower had not voted for a later candidate
+//! when the heartbeat arrived, which is all that a read needs: the store has a vote before any peer learns of
+//! it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(crate) fn respond(
     requests: impl Stream<Item = Request>,
 ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let (latest, accepted) = watch::channel(None);
-    // It ends with the stream, or with Raft.
+    // The task ends when the stream ends or Raft stops.
     tokio::spawn(pass_on(raft.clone(), installs, accepted));
     requests.flat_map(move |request| {
         if is_acceptable(&store.log_state(), &request) && latest.send(Some(request.clone())).is_ok() {
@@ -46,7 +47,8 @@ pub(crate) fn respond(
     })
 }
 
-/// False if openraft has a later vote or missing entries to report.
+/// Whether the heartbeat can be acknowledged locally. If not, openraft reports a later vote or missing
+/// entries.
 fn is_acceptable(log: &LogState, request: &Request) -> bool {
     let leader = &request.vote.leader_id;
     let is_current = log
@@ -64,8 +66,8 @@ async fn pass_on(raft: Raft, installs: Installs, mut latest: watch::Receiver<Opt
             installs.finished().await;
             raft.append_entries(request).await
         });
-        // openraft keeps each response in memory until the sync, so a stalled disk must not collect them. It
-        // rejects a heartbeat that does not match the log at once, and still renews the lease.
+        // Until the sync ends, send heartbeats that cannot match the log: openraft rejects them at once and
+        // still renews the lease. It would keep the response to each matching heartbeat in memory until then.
         loop {
             let mut request = tokio::select! {
                 biased;

@@ -8,7 +8,7 @@
 use crate::consensus::raft::types::{LogId, Vote};
 use crate::consensus::term::LeaderTerm;
 
-/// The part of an append request's `leader_commit` that the leader with `vote` can know.
+/// Returns an append's `commit` position, unless it comes from a later leader than the one with `vote`.
 pub(crate) fn trusted(vote: &Vote, commit: Option<LogId>) -> Option<LogId> {
     commit.filter(|commit| LeaderTerm::of(commit.committed_leader_id()) <= LeaderTerm::of(&vote.leader_id))
 }

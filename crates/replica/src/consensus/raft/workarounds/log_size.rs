@@ -1,12 +1,12 @@
-//! Cuts the log, by entries and by bytes.
+//! Purges the log, both by number of entries and by size.
 //!
 //! openraft counts only entries, so large values could fill the disk before a snapshot. The applied log is
 //! therefore divided into parts of [`crate::consensus::raft::config::PART_BYTES`]. At the end of each part a
 //! snapshot is requested, and the entries before that part are purged as far as a snapshot covers them. The
 //! last part stays for lagging followers.
 //!
-//! openraft's own purge by entries would lower a purge that still waits for a follower, so it is off and done
-//! here.
+//! openraft's own purge by entries would lower the target index of a pending purge that still waits for a
+//! follower. It is therefore disabled, and done here.
 
 use quorate_types::Index;
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ use crate::consensus::raft::instance::Raft;
 const PURGE_ENTRIES_MIN: u64 = 256;
 
 /// Requests a snapshot and a purge at the end of each part, until `stop`. `parts` has the index of the entry
-/// that completed the latest one.
+/// that completed the latest part.
 pub(crate) async fn cut_by_bytes(raft: Raft, mut parts: watch::Receiver<Index>, stop: CancellationToken) {
     let mut previous: Option<Index> = None;
     while let Some(Ok(())) = stop.run_until_cancelled(parts.changed()).await {

@@ -5,9 +5,9 @@
 //! already purged. And a snapshot that ends inside the log moves its record of synced entries back, which
 //! stalls applying.
 //!
-//! So an empty append that commits the snapshot's last entry goes first. Its response passes through the same
-//! queue. If the log has that entry, openraft applies the log and ignores the snapshot. Other appends wait
-//! until the end.
+//! So an empty append that commits the snapshot's last entry is sent first. Its response passes through the
+//! same queue. If the log has that entry, openraft applies the log and ignores the snapshot. Other appends
+//! wait until the installation ends.
 
 use std::sync::Arc;
 

@@ -17,7 +17,7 @@ use crate::consensus::raft::types::{CommandBytes, EntryResult, TypeConfig};
 const RESULTS_MAX: usize = 1_024;
 
 /// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has
-/// stopped, or another leader has replaced the entry and may have had it, too.
+/// stopped, or another leader has replaced the entry but a copy may still be committed.
 pub(crate) type Results = BoxStream<'static, Vec<Option<EntryResult>>>;
 
 /// What Raft did with a batch. It appends or rejects a batch as a whole.
@@ -54,7 +54,7 @@ pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> Submitted {
     }
 }
 
-/// The grouped stream may also be polled after its end, where openraft's own would panic.
+/// Groups the ready results. Unlike openraft's stream, this one may be polled after its end.
 fn grouped(
     results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>> + Send + 'static,
 ) -> Results {
@@ -70,7 +70,7 @@ mod tests {
 
     #[tokio::test]
     async fn results_can_be_polled_after_their_end() {
-        // As openraft makes them when it is stopped.
+        // The results that openraft returns when it has stopped.
         let mut results = grouped(stream::unfold(Some(()), |left| async move {
             left?;
             Some((Err(Fatal::Stopped), None))

@@ -1,4 +1,4 @@
-//! Spares a new leader the search for where each voter's log ends.
+//! Lets a new leader skip the search for where each voter's log ends.
 //!
 //! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which was half of a
 //! failover. But a granted vote already names the voter's last entry, so the steps up to that entry are
@@ -10,9 +10,9 @@
 //! stays true. It concerns only entries of earlier terms, which are never committed by counting replicas
 //! (section 5.4.2).
 //!
-//! A local response must not confirm a read, although openraft takes it as a sign of life. So there are none
-//! after the leader's first entry is applied, and `Consensus::read_index` counts only rounds that began after
-//! that.
+//! A local response must not confirm a read, although openraft counts it as an acknowledgement. So local
+//! responses stop after the leader's first entry is applied, and `Consensus::read_index` counts only rounds
+//! that began after that.
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::watch;
@@ -71,8 +71,8 @@ mod tests {
         }
     }
 
-    fn vote(of: LeaderId, committed: bool) -> Vote {
-        crate::consensus::raft::types::vote(Term(of.term), of.node_id, committed)
+    fn vote(leader: LeaderId, committed: bool) -> Vote {
+        crate::consensus::raft::types::vote(Term(leader.term), leader.node_id, committed)
     }
 
     #[test]
@@ -80,17 +80,17 @@ mod tests {
         let (old, older) = (leader(6, 1), leader(5, 2));
         let candidate = vote(leader(7, 3), false);
         let another = vote(leader(8, 2), false);
-        let at = |of, index| Some(LogId::new(of, index));
+        let at = |leader_id, index| Some(LogId::new(leader_id, index));
         type Case<'a> = (&'a str, Option<LogId>, (Vote, bool, Option<LogId>), Option<u64>);
         let cases: &[Case] = &[
             (
-                "as far as we",
+                "the voter's log equals the candidate's",
                 at(old, 90),
                 (candidate, true, at(old, 90)),
                 Some(90),
             ),
             (
-                "a little behind",
+                "the voter's log is shorter",
                 at(old, 90),
                 (candidate, true, at(old, 84)),
                 Some(84),
@@ -102,25 +102,25 @@ mod tests {
                 None,
             ),
             (
-                "granted to another",
+                "the vote is for another candidate",
                 at(old, 90),
                 (another, true, at(old, 90)),
                 None,
             ),
             (
-                "its last entry may not be ours",
+                "the voter's last entry is from another leader",
                 at(old, 90),
                 (candidate, true, at(older, 84)),
                 None,
             ),
             (
-                "longer than ours",
+                "the voter's log is longer",
                 at(old, 90),
                 (candidate, true, at(old, 91)),
                 None,
             ),
-            ("an empty log", at(old, 90), (candidate, true, None), None),
-            ("ours is empty", None, (candidate, true, None), None),
+            ("the voter's log is empty", at(old, 90), (candidate, true, None), None),
+            ("both logs are empty", None, (candidate, true, None), None),
         ];
         for (name, ours, (their_vote, granted, last), want) in cases {
             let request = VoteRequest::new(candidate, *ours);
@@ -146,22 +146,22 @@ mod tests {
                 .collect()
         };
         let cases: &[(&str, Vote, Vec<Entry>, Option<u64>)] = &[
-            ("in the middle", vote(us, true), entries(40, 47), Some(47)),
-            ("up to its last", vote(us, true), entries(83, 90), Some(90)),
-            ("one more than that", vote(us, true), entries(84, 91), Some(90)),
-            ("what follows on that", vote(us, true), entries(91, 98), None),
+            ("inside the voter's log", vote(us, true), entries(40, 47), Some(47)),
+            ("up to the voter's end", vote(us, true), entries(83, 90), Some(90)),
+            ("one past the end", vote(us, true), entries(84, 91), Some(90)),
+            ("wholly past the end", vote(us, true), entries(91, 98), None),
             ("a heartbeat", vote(us, true), Vec::new(), None),
             ("not yet elected", vote(us, false), entries(40, 47), None),
             (
-                "a later term of ours",
+                "the same node in a later term",
                 vote(leader(9, 3), true),
                 entries(40, 47),
                 None,
             ),
         ];
-        for (name, of, entries, want) in cases {
+        for (name, sender, entries, want) in cases {
             let request = AppendEntriesRequest {
-                vote: *of,
+                vote: *sender,
                 prev_log_id: Some(LogId::new(old, 1)),
                 entries: entries.clone(),
                 leader_commit: None,
