@@ -1,8 +1,8 @@
 //! Checks that the coordinator's rows are consistent, by recomputing their counts and indexes. O(n log n).
 //!
-//! In a state that passes, every row decodes, the index rows match their objects, and all counts are correct.
-//! Code that reads rows relies on this. The history is not checked, because nothing relies on its rows: a
-//! change that cannot be decoded yields no resource.
+//! In a state that passes, every row decodes, the secondary index rows match their objects, and all counts
+//! are correct. Code that reads rows relies on this. The watch history is not checked, because watchers skip
+//! a change that cannot be decoded.
 
 use quorate_state::{Inconsistency, Keyspace, Metadata, TableTag};
 
@@ -62,7 +62,7 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     // Both lists are in id order.
     if audit.sessions != audit.leases {
         let id = audit.leases.len() as u64;
-        let what = "a session or lease among";
+        let what = "the pairing of sessions and leases; lease count";
         return Err(Inconsistency::Object { what, id });
     }
     for (number, last) in [

@@ -127,11 +127,11 @@ pub struct CreateCollection {
     pub description: String,
     /// Field ids are ignored, because the state machine assigns them.
     pub schema: Schema,
-    /// 0 means one.
+    /// The number of shards; 0 means one.
     pub shards: u32,
     pub consistency_level: ConsistencyLevel,
     pub properties: Properties,
-    /// Allowed only with a partition key, where 0 means 16.
+    /// The number of partitions. Allowed only with a partition key, where 0 means 16.
     pub partitions: u32,
 }
 

@@ -49,7 +49,7 @@ impl Log {
         self.state.clone()
     }
 
-    /// Changes rows directly, in place of a command of another domain.
+    /// Changes rows directly, to simulate a command that the test does not cover.
     pub(crate) fn change<T>(&mut self, change: impl FnOnce(&mut Txn<'_>) -> T) -> T {
         self.state.change(change).0
     }

@@ -1,7 +1,7 @@
-//! The leases of worker sessions. etcd's leases have their own table, in `quorate-kv`.
+//! The leases of worker sessions. etcd's leases are separate, in the `quorate-kv` crate.
 //!
 //! Only the TTL is stored. The leader tracks the remaining time in memory, and renewals never enter the log.
-//! When a lease runs out, the leader proposes its expiry.
+//! When a lease runs out, the leader proposes an `ExpireLeases` command.
 
 use quorate_format::v1;
 use quorate_state::{Rows, Table, TableTag, stored_row};
@@ -49,7 +49,6 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Lease> + use<'_, R>
     LEASES.scan(rows, LEASES.start(), None).map(|(_, lease)| lease)
 }
 
-/// Decodes a row of the lease table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Lease> {
     LEASES.decode(key, value)
 }

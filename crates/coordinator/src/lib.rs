@@ -1,7 +1,7 @@
 //! The replicated state of the coordinator: the catalog, sessions, ids, timestamps, segments, indexes,
 //! loading, assignments and elected roles. The crate uses no clock, randomness, threads, files or network.
 //!
-//! From the lowest to the highest, where a module imports only from those before it:
+//! The modules, in layers. Each layer imports only from the layers listed before it:
 //! - `catalog`, `session`, `lease`, `timestamp` and `role` hold rows that depend on no other domain.
 //! - `work` tracks the assignments of workers.
 //! - `data`, `query` and `index` hold segments, loads and indexes, and create work items for them.
@@ -50,7 +50,7 @@ pub use data::command::{
     AssignedRows, CompactedSegment, CompleteCompaction, DataCommand, DataReply, MovedCheckpoint,
     SaveBinlogPaths, SavedSegment, WantedRows,
 };
-pub use data::derived::DataSize;
+pub use data::segment_tables::DataSize;
 pub use data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
 pub use data::segment::Segment;
 pub use index::build::{IndexOutcome, IndexResult};

@@ -61,7 +61,7 @@ object_id!(
 
 object_id!(
     /// The id of a worker that accepts assignments. It is the id of the worker's first session. A later
-    /// session with the same name inherits it if its predecessor is still live.
+    /// session with the same name inherits the id if the previous session is still live.
     WorkerId
 );
 

@@ -129,7 +129,6 @@ pub(crate) fn list(
     })
 }
 
-/// Decodes a row of the sessions table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Session> {
     SESSIONS.decode(key, value)
 }

@@ -1,4 +1,4 @@
-//! The coordinator's state as one value. `view` has its reads.
+//! The coordinator's state as one value. The `view` module has the methods that read it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl CoordinatorState {
         let ((), change_set) = self.change(|txn| {
             let before = std::mem::replace(&mut txn.counters.feature_level, level);
             if before < feature::WORK && level >= feature::WORK {
-                job::adopt(txn);
+                job::adopt(txn); // Starts the jobs that upgrade existing collections and sessions.
                 group::create_default(txn);
             }
         });

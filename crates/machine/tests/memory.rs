@@ -1,7 +1,7 @@
 //! Checks that the memory that the machine reports for etcd keys is close to what they use, because the quota
 //! depends on it.
 
-#![allow(unsafe_code, reason = "an allocator that counts is one")]
+#![allow(unsafe_code, reason = "a counting allocator needs unsafe code")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::convert::Infallible;
@@ -16,7 +16,7 @@ static ALLOCATED: AtomicU64 = AtomicU64::new(0);
 
 struct Counting;
 
-// Safety: memory is the system allocator's, asked for and given back as it is here.
+// Safety: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.fetch_add(layout.size() as u64, Ordering::Relaxed);
@@ -37,12 +37,12 @@ const VERSIONS: u64 = 50_000;
 #[test]
 fn reported_memory_is_close_to_allocated_memory() {
     for (name, keys, key_bytes, value_bytes) in [
-        ("each of its own key", VERSIONS, 22, 0),
-        ("each of its own long key", VERSIONS, 1_024, 1),
-        ("of a few keys", 100, 22, 0),
-        ("of a few long keys", 100, 1_024, 1),
-        ("with values", 1_000, 22, 256),
-        ("with large values", 1_000, 22, 4_096),
+        ("one version per key", VERSIONS, 22, 0),
+        ("one version per long key", VERSIONS, 1_024, 1),
+        ("many versions of few keys", 100, 22, 0),
+        ("many versions of few long keys", 100, 1_024, 1),
+        ("small values", 1_000, 22, 256),
+        ("large values", 1_000, 22, 4_096),
     ] {
         let mut machine = Machine::genesis();
         let mut next = 0;

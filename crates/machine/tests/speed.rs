@@ -56,8 +56,8 @@ struct Log {
 }
 
 impl Log {
-    /// Applies entries and prints the mean time of each. With `publish`, takes and holds an image after each,
-    /// as a replica that publishes after every entry would.
+    /// Applies entries and prints the mean time of each. With `publish`, takes and holds an image after each
+    /// entry, as a replica that publishes after every entry would.
     fn run(&mut self, name: &str, publish: bool, entries: Vec<Bytes>) {
         let mut image: Option<Image> = None;
         let count = entries.len();
@@ -166,9 +166,9 @@ fn catalog_session_and_snapshot_costs() {
     log.run("allocate ids", false, entries(100_000, ids));
     let register = Command::RegisterClient { client: CLIENT };
     log.run("register client", false, vec![register.encode(0, None)]);
-    log.run("allocate ids, numbered", false, with_request_ids(100_000, 1, ids));
+    log.run("allocate ids, request id", false, with_request_ids(100_000, 1, ids));
     log.run(
-        "create collection, numbered, image after each",
+        "create collection, request id, image after each",
         true,
         with_request_ids(300, 300_000, collection),
     );
@@ -196,7 +196,7 @@ fn catalog_session_and_snapshot_costs() {
     time("snapshot, restored", 1, |_| {
         Machine::restore(records.iter().cloned().map(Ok::<_, Infallible>)).unwrap()
     });
-    time("snapshot of one's own, restored", 1, |_| {
+    time("snapshot, restored by restore_own", 1, |_| {
         Machine::restore_own(records.iter().cloned().map(Ok::<_, Infallible>)).unwrap()
     });
     time("audit", 1, |_| image.audit().unwrap());
@@ -252,7 +252,7 @@ fn binlogs(id: u64, rows: u64) -> Vec<Binlog> {
 #[test]
 #[ignore = "a measurement; run it in release"]
 fn segment_costs() {
-    const EACH: u64 = 256;
+    const FAN_OUT: u64 = 256;
     let mut log = Log {
         machine: Machine::genesis(),
         next: 0,
@@ -317,7 +317,7 @@ fn segment_costs() {
         segments: vec![saved],
     };
     run(
-        "its first segment",
+        "flush the first segment",
         9_000,
         vec![
             Command::from(DataCommand::SaveBinlogPaths(save)),
@@ -331,14 +331,14 @@ fn segment_costs() {
     let mut split = vec![(first, 1u32, u64::MAX >> 8)];
     // Earlier rounds have allocated the working memory, so the last round measures only the segments.
     let mut each = 0;
-    for segments in [1, EACH as usize, 384, 384] {
+    for segments in [1, FAN_OUT as usize, 384, 384] {
         let mut next = Vec::new();
         let compact = |(id, version, rows): (SegmentId, u32, u64)| {
-            let outputs: Vec<_> = ids.by_ref().take(EACH as usize).collect();
-            next.extend(outputs.iter().map(|id| (*id, 0, rows / EACH)));
+            let outputs: Vec<_> = ids.by_ref().take(FAN_OUT as usize).collect();
+            next.extend(outputs.iter().map(|id| (*id, 0, rows / FAN_OUT)));
             let output = |id: SegmentId| CompactedSegment {
                 id,
-                binlogs: binlogs((1 << 40) + 2 * id.0, rows / EACH),
+                binlogs: binlogs((1 << 40) + 2 * id.0, rows / FAN_OUT),
             };
             Command::from(DataCommand::CompleteCompaction(CompleteCompaction {
                 collection,
@@ -352,14 +352,14 @@ fn segment_costs() {
         each = resident().saturating_sub(before) / next.len() as u64;
         split.append(&mut next);
     }
-    let image = run("room for rows", 9_000, (0..10_000).map(|_| assign()).collect());
+    let image = run("reserve rows in a segment", 9_000, (0..10_000).map(|_| assign()).collect());
     let (size, counts) = (image.data_size(collection, None).unwrap(), image.counts());
     println!(
-        "{} segments take {each} bytes each, changes that are kept for watchers among them; {} of them in rows",
+        "{} segments use {each} bytes each, including watch history; the stored row is {} bytes",
         size.segments,
         counts.row_bytes / size.segments
     );
-    println!("kept for watchers: {} bytes in all", counts.history_bytes);
+    println!("watch history: {} bytes in all", counts.history_bytes);
     time("a page of 100 segments", 1_000, |_| {
         image.list_segments(collection, &SegmentFilter::default(), &PageRequest::default())
     });

@@ -54,7 +54,6 @@ pub(crate) fn has(rows: &impl Rows, database: &str, name: &str) -> bool {
     describe(rows, database, name).is_ok()
 }
 
-/// Decodes a row of the aliases table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Alias> {
     ALIASES.decode(key, value)
 }

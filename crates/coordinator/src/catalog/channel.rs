@@ -1,9 +1,9 @@
 //! Channels: the streams that carry a collection's writes.
 //!
 //! There are few physical channels, shared by all collections. Each shard has a virtual channel on one of
-//! them. A new collection takes the least used ones, breaking ties by number, so that the load is spread and
-//! every replica chooses the same. A collection uses each physical channel at most once, which limits its
-//! number of shards.
+//! them. A new collection is given the least used physical channels, breaking ties by number, so that the
+//! load is spread and every replica chooses the same. A collection uses each physical channel at most once,
+//! which limits its number of shards.
 
 use quorate_state::{Rows, Table, TableTag};
 use quorate_types::limits::PHYSICAL_CHANNELS;
@@ -38,7 +38,7 @@ impl ChannelUse {
         channels
     }
 
-    /// Counts the shards of a collection.
+    /// Adds a collection's shards to the use counts.
     pub(crate) fn add(&mut self, shards: &[Shard]) {
         for channel in self.channels_of(shards) {
             self.0[channel] += 1;

@@ -3,7 +3,7 @@
 //! As in Milvus (`internal/rootcoord/create_collection_task.go`, `drop_collection_task.go`, `meta_table.go`,
 //! `ddl_callbacks_rename_collection.go`), creating an identical collection again returns its id, even if its
 //! properties differ. Dropping a missing collection is not an error. A collection cannot be dropped or
-//! renamed through an alias. One that has aliases cannot be dropped or moved to another database.
+//! renamed through an alias. A collection that has aliases cannot be dropped or moved to another database.
 //!
 //! Milvus also compares manually added partitions to decide whether two collections are identical. Here they
 //! are ignored, so that a retried create still succeeds.
@@ -155,7 +155,6 @@ pub(crate) fn list(
     })
 }
 
-/// Decodes a row of the collections table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Collection> {
     COLLECTIONS.decode(key, value)
 }

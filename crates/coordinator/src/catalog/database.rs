@@ -20,7 +20,7 @@ pub const DEFAULT_DATABASE: &str = "default";
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct Database {
-    /// The database id. That of the default database is 1.
+    /// The database id. The default database has id 1.
     pub id: DatabaseId,
     /// The name, which is unique in the cluster.
     pub name: String,
@@ -54,7 +54,6 @@ pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<Database
     page.read(DATABASES, rows, DATABASES.start(), |database| database)
 }
 
-/// Decodes a row of the databases table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Database> {
     DATABASES.decode(key, value)
 }

@@ -80,7 +80,6 @@ pub(crate) fn list(
     })
 }
 
-/// Decodes a row of the partitions table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Partition> {
     PARTITIONS.decode(key, value)
 }

@@ -13,7 +13,7 @@ use quorate_types::limits::{
 
 use super::command::{AssignedRows, DataReply, WantedRows};
 use super::segment::Segment;
-use super::{derived, flush};
+use super::{flush, segment_tables};
 use crate::catalog::schema::{DataType, Field, Schema};
 use crate::catalog::{collection, partition};
 use crate::object_id::SegmentId;
@@ -59,14 +59,14 @@ fn growing_or_new(txn: &mut Txn<'_>, wanted: &WantedRows) -> Option<Segment> {
     if !partition::exists(txn, collection, partition) {
         return None;
     }
-    if let Some(growing) = derived::growing(txn, collection, partition, shard) {
+    if let Some(growing) = segment_tables::growing(txn, collection, partition, shard) {
         return Some(growing);
     }
-    let owner = collection::by_id(txn, collection)?;
-    owner.shards.get(shard as usize)?;
+    let collection_row = collection::by_id(txn, collection)?;
+    collection_row.shards.get(shard as usize)?;
     let id = SegmentId(txn.next_id());
     let mut segment = Segment::new(collection, partition, shard, id, txn.log_time);
-    segment.rows_max = rows_max(&owner.schema);
+    segment.rows_max = rows_max(&collection_row.schema);
     Some(segment)
 }
 
@@ -80,7 +80,7 @@ fn reserve(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime)
         segment: segment.id,
         rows,
     };
-    derived::put(txn, &segment);
+    segment_tables::put(txn, &segment);
     if segment.is_full() {
         flush::seal(txn, segment);
     }

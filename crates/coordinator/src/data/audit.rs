@@ -1,15 +1,14 @@
-//! Audits the segment tables, by recomputing from the segments every row that [`super::derived`] derives.
+//! Audits the segment tables, by recomputing from the segments every secondary index row and partition size.
 
 use std::collections::BTreeMap;
 
 use quorate_state::{FixedKey, Inconsistency, TableTag};
 
 use super::checkpoint::CHECKPOINTS;
-use super::derived::{DROPPED, DataSize, GROWING, OPEN, SIZES, dropped_key, growing_key, open_key};
+use super::segment_tables::{DROPPED, DataSize, GROWING, OPEN, SIZES, dropped_key, growing_key, open_key};
 use super::segment::SEGMENTS;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 
-/// The rows collected for the segment audit.
 #[derive(Default)]
 pub(crate) struct DataAudit {
     /// The index rows that must exist, with their segments.
@@ -69,8 +68,8 @@ impl DataAudit {
     /// Compares the derived rows that were found with those that the segments imply.
     pub(crate) fn check(&mut self) -> Result<(), Inconsistency> {
         let pairs = [(&self.expected, &self.found), (&self.found, &self.expected)];
-        for (these, those) in pairs {
-            if let Some((key, _)) = these.iter().find(|(key, id)| those.get(*key) != Some(id)) {
+        for (left, right) in pairs {
+            if let Some((key, _)) = left.iter().find(|(key, id)| right.get(*key) != Some(id)) {
                 return Err(Inconsistency::Index { key: key.clone() });
             }
         }
@@ -78,7 +77,7 @@ impl DataAudit {
         if self.expected_sizes != self.found_sizes {
             let id = self.found_sizes.len() as u64;
             return Err(Inconsistency::Object {
-                what: "the size of a partition among",
+                what: "the partition sizes; partition count",
                 id,
             });
         }

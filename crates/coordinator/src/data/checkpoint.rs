@@ -93,7 +93,7 @@ pub(crate) fn reporting_worker(
     session::require_live(rows, session, epoch).map(|session| session.work_as)
 }
 
-/// Whether a worker consumes a channel. While the channel is moving, its old holder still does.
+/// Whether a worker consumes a channel. While the channel is moving, its old worker still consumes it.
 pub(crate) fn consumes(
     rows: &impl Rows,
     worker: Option<WorkerId>,

@@ -36,7 +36,7 @@ pub enum DataCommand {
         /// The session of the worker that consumes the channels.
         session: LeaseId,
         epoch: Epoch,
-        /// The new checkpoints. One that is not ahead of the stored one changes nothing.
+        /// The new checkpoints. A checkpoint that is not ahead of the stored checkpoint changes nothing.
         channels: Vec<MovedCheckpoint>,
     },
     /// Replaces the inputs of a compaction with its outputs.
@@ -85,7 +85,7 @@ pub struct SavedSegment {
     pub checkpoint: u64,
     /// The state to enter. `None`, or a state that the segment has already reached, changes nothing.
     pub state: Option<SegmentState>,
-    /// The binlogs written. Those that the segment already has are ignored.
+    /// The binlogs written. Binlogs that the segment already has are ignored.
     pub binlogs: Vec<Binlog>,
 }
 
@@ -129,8 +129,8 @@ pub enum DataReply {
     Assigned {
         /// The log time at which the reservations expire.
         until: LogTime,
-        /// The reservations, in request order. A request for a partition or shard that does not exist gets
-        /// none.
+        /// The reservations, in request order. A request for a partition or shard that does not exist gets no
+        /// reservation.
         rows: Vec<AssignedRows>,
     },
     /// The segments are sealed, or a background job is sealing them.

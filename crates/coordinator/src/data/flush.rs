@@ -1,13 +1,13 @@
 //! Seals segments. A sealed segment accepts no more rows, and its data node then flushes it.
 //!
-//! A flush returns a segment id. Once no segment up to that id is open, all rows written before the flush are
-//! in files. One command seals a bounded number of segments, and a background job seals the rest.
+//! A flush returns the highest id allocated so far. Once all segments up to that id are flushed, all earlier
+//! rows are in files. One command seals a bounded number of segments, and a background job seals the rest.
 
 use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::command::DataReply;
-use super::derived;
+use super::segment_tables;
 use super::segment::{self, Segment};
 use crate::catalog::collection;
 use crate::catalog::collection::check_exists;
@@ -19,14 +19,14 @@ use crate::work;
 use crate::work::item::Work;
 use crate::work::job::{self, JobKind};
 
-/// The most segments that a flush of all collections seals at once in one collection. A collection with more
-/// gets its own background job.
+/// The most segments that a flush of all collections seals at once in one collection. Beyond that, the
+/// collection gets its own background job.
 const SEALED_AT_ONCE_MAX: usize = 4;
 
 /// Seals a growing segment, and notifies its data node.
 pub(crate) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
     segment.enter(SegmentState::Sealed, txn.log_time);
-    derived::put(txn, &segment);
+    segment_tables::put(txn, &segment);
     notify_data_node(txn, &segment);
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
 
 /// Seals all growing segments of a collection, or starts a background job if there are more than `at_once`.
 fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
-    let growing: Vec<_> = derived::growing_of(txn, collection).take(at_once + 1).collect();
+    let growing: Vec<_> = segment_tables::all_growing(txn, collection).take(at_once + 1).collect();
     if growing.len() > at_once {
         let last_id = txn.counters.last_id;
         job::begin(txn, JobKind::SealSegments, collection, last_id);
@@ -88,10 +88,10 @@ pub(crate) fn flush_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     Some(collection.id.0)
 }
 
-/// Seals the first open segment after `after` and up to `until`, if it is growing. Returns its id, or `None`
-/// at the end.
+/// Seals the first unflushed segment after `after` and up to `until`, if it is growing. Returns its id, or
+/// `None` at the end.
 pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64, after: u64) -> Option<u64> {
-    let next = derived::open_of(txn, collection, SegmentId(after)).next();
+    let next = segment_tables::unflushed(txn, collection, SegmentId(after)).next();
     let segment = next.filter(|segment| segment.id.0 <= until)?;
     let id = segment.id.0;
     if segment.state == SegmentState::Growing {
@@ -100,7 +100,7 @@ pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64,
     Some(id)
 }
 
-/// Seals those of `segments` that are due.
+/// Seals those of `segments` that are old enough, or have been idle long enough.
 pub(crate) fn seal_due(
     txn: &mut Txn<'_>,
     segments: &[(CollectionId, SegmentId)],

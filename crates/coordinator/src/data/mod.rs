@@ -2,10 +2,10 @@
 //!
 //! From feature level 5 on, the channel of every shard is either assigned to one data node or waiting for
 //! one. Each reported row is in exactly one segment, and is counted once. No operation scans all segments:
-//! open, growing and dropped segments have indexes, and background jobs do bulk changes in steps.
+//! unflushed, growing and dropped segments have indexes, and background jobs do bulk changes in steps.
 //!
-//! `segment` defines the state transitions, and `derived` maintains the derived tables. `assign`, `flush` and
-//! `checkpoint` handle the commands that affect no other domain, and `read` serves reads.
+//! `segment` defines the state transitions, and `segment_tables` maintains the lookup tables. `assign`,
+//! `flush` and `checkpoint` handle commands, and `read` serves reads.
 
 pub(crate) mod assign;
 pub(crate) mod audit;
@@ -13,7 +13,7 @@ pub(crate) mod binlog;
 pub(crate) mod checkpoint;
 
 pub(crate) mod command;
-pub(crate) mod derived;
+pub(crate) mod segment_tables;
 pub(crate) mod event;
 pub(crate) mod flush;
 pub(crate) mod read;

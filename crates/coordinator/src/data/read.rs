@@ -1,7 +1,7 @@
 //! Reads of segments and channels.
 //!
-//! A page of a listing scans a bounded number of rows, so a filter that matches few of a million segments is
-//! not slow. A query for open segments visits no others.
+//! A page of a listing scans a bounded number of segments, so a filter that matches few of a million segments
+//! is not slow. A query for open (not yet flushed) segments visits no others.
 
 use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule, truncated};
 use quorate_types::LogTime;
@@ -38,7 +38,7 @@ impl SegmentFilter {
             && self.shard.is_none_or(|shard| shard == segment.shard)
     }
 
-    fn is_open(&self) -> bool {
+    fn selects_only_open(&self) -> bool {
         !self.states.is_empty() && self.states.iter().all(|state| state.is_open())
     }
 }
@@ -106,8 +106,8 @@ pub(crate) fn list(
         let key = SEGMENTS.key((collection, segment.id));
         (key, filter.matches(&segment).then_some(segment))
     };
-    if filter.is_open() {
-        page.collect_filtered(derived::open_of(rows, collection, after).map(to_item))
+    if filter.selects_only_open() {
+        page.collect_filtered(segment_tables::unflushed(rows, collection, after).map(to_item))
     } else {
         page.collect_filtered(segment::of_collection(rows, collection, after).map(to_item))
     }
@@ -122,11 +122,11 @@ pub(crate) fn is_flushed(
     until: SegmentId,
 ) -> Result<bool, Rejection> {
     let Some(collection) = collection else {
-        return Ok(derived::open_ids(rows, None).all(|id| id > until));
+        return Ok(segment_tables::unflushed_ids(rows, None).all(|id| id > until));
     };
     check_exists(rows, collection)?;
     if segments.is_empty() {
-        return Ok(derived::open_ids(rows, Some(collection)).all(|id| id > until));
+        return Ok(segment_tables::unflushed_ids(rows, Some(collection)).all(|id| id > until));
     }
     let mut is_flushed = true;
     for id in segments {
@@ -147,35 +147,35 @@ pub(crate) fn size(
         return Ok(sizes.fold(DataSize::default(), |sum, (_, size)| sum.plus(size)));
     };
     if !partition::exists(rows, collection, id) {
-        let owner = collection::by_id(rows, collection);
+        let parent = collection::by_id(rows, collection);
         return Err(Rejection::PartitionNotFound {
-            collection: owner.map_or_else(String::new, |owner| truncated(&owner.name)),
+            collection: parent.map_or_else(String::new, |parent| truncated(&parent.name)),
             name: id.to_string(),
         });
     }
-    // A partition without segments has no row.
+    // A partition without segments has no stored size.
     Ok(SIZES.get(rows, (collection, id)).unwrap_or_default())
 }
 
-/// The open segments of a channel, in id order. Its data node continues with these.
+/// The open segments of a channel, in id order. A data node that takes over the channel resumes them.
 pub(crate) fn open_segments<R: Rows>(
     rows: &R,
     collection: CollectionId,
     shard: u32,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
-    let open = derived::open_of(rows, collection, SegmentId(0));
+    let open = segment_tables::unflushed(rows, collection, SegmentId(0));
     open.filter(move |segment| segment.shard == shard)
 }
 
 pub(crate) fn channel(rows: &impl Rows, collection: CollectionId, shard: u32) -> Result<Channel, Rejection> {
-    let owner =
+    let parent =
         collection::by_id(rows, collection).ok_or(Rejection::CollectionIdNotFound { id: collection })?;
-    build_channel(rows, &owner, shard).ok_or(Rejection::ChannelNotFound { collection, shard })
+    build_channel(rows, &parent, shard).ok_or(Rejection::ChannelNotFound { collection, shard })
 }
 
-fn build_channel(rows: &impl Rows, owner: &Collection, shard: u32) -> Option<Channel> {
-    let collection = owner.id;
-    let name = owner.shards.get(shard as usize)?.virtual_channel.clone();
+fn build_channel(rows: &impl Rows, parent: &Collection, shard: u32) -> Option<Channel> {
+    let collection = parent.id;
+    let name = parent.shards.get(shard as usize)?.virtual_channel.clone();
     let work = Work::DataChannel { collection, shard };
     let mut state = ChannelState::ToWatch;
     let holder = work::work_state(rows, work).and_then(|work_state| work_state.holder);
@@ -223,19 +223,19 @@ pub(crate) fn channels(
     // The collection in which the previous page ended may have more shards.
     let first = first.map_or(0, |id| id.0.saturating_sub(1));
     let mut next = collection::next_after(rows, CollectionId(first));
-    let owners = std::iter::from_fn(|| {
-        let owner = next.take()?;
+    let collections = std::iter::from_fn(|| {
+        let parent = next.take()?;
         if collection.is_none() {
-            next = collection::next_after(rows, owner.id);
+            next = collection::next_after(rows, parent.id);
         }
-        Some(owner)
+        Some(parent)
     });
-    let found = owners.flat_map(|owner| {
-        let shards = 0..owner.shards.len() as u32;
+    let found = collections.flat_map(|parent| {
+        let shards = 0..parent.shards.len() as u32;
         let channels = shards.filter_map(|shard| {
-            let channel = (owner.id, shard);
+            let channel = (parent.id, shard);
             let is_later = after.is_none_or(|after| channel > after);
-            is_later.then(|| Some((CHECKPOINTS.key(channel), build_channel(rows, &owner, shard)?)))?
+            is_later.then(|| Some((CHECKPOINTS.key(channel), build_channel(rows, &parent, shard)?)))?
         });
         channels.collect::<Vec<_>>()
     });
@@ -257,5 +257,5 @@ pub(crate) fn to_seal<R: Rows>(
 
 /// Whether any dropped segment can be purged at `now`.
 pub(crate) fn any_to_purge(rows: &impl Rows, now: LogTime) -> bool {
-    purge_cutoff(now).is_some_and(|until| derived::dropped_until(rows, until).next().is_some())
+    purge_cutoff(now).is_some_and(|until| segment_tables::dropped_until(rows, until).next().is_some())
 }

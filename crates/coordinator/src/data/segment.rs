@@ -1,4 +1,4 @@
-//! The stored form of segments.
+//! Segments: their stored form, state changes and lookups. A segment is open until it is flushed or dropped.
 
 use quorate_format::v1;
 use quorate_state::{DECODES, FixedKey, Rows, Table, TableTag, stored_row};
@@ -15,7 +15,7 @@ use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
 
 /// Decodes only a segment's partition, shard, state and row count. The other fields are as in a new segment.
-/// Binlogs take most of a row, and counting segments does not need them.
+/// Binlogs are most of a stored segment, and counting segments does not need them.
 pub(crate) fn decode_summary((collection, id): (CollectionId, SegmentId), bytes: &[u8]) -> Option<Segment> {
     let head: v1::SegmentHead = prost::Message::decode(bytes).ok()?;
     let partition = PartitionId(head.partition_id);
@@ -163,8 +163,8 @@ impl Segment {
         }
     }
 
-    /// Applies a state change that a data node requests. It may seal the segment, or flush it once no
-    /// reservation is open.
+    /// Applies a state change that a data node requests. The node may seal the segment, or flush it once all
+    /// row reservations have expired.
     fn advance(&mut self, next: SegmentState, now: LogTime) -> Result<(), Rejection> {
         if next == SegmentState::Dropped || !self.state.may_become(next) {
             return Err(Rejection::SegmentState {
@@ -263,13 +263,13 @@ mod tests {
             ("new", 0, 0, 0, false),
             ("old", 0, day, day, true),
             (
-                "idle, with enough in it",
+                "idle and large enough",
                 SEGMENT_IDLE_BYTES_MIN,
                 7,
                 7 + minutes,
                 true,
             ),
-            ("idle, with little in it", 5, 7, 7 + minutes, false),
+            ("idle but too small", 5, 7, 7 + minutes, false),
             ("not idle yet", SEGMENT_IDLE_BYTES_MIN, 7, 6 + minutes, false),
         ];
         for (name, bytes, assigned_until, now, want) in cases {

@@ -1,4 +1,5 @@
-//! The stored form of the commands on segments and channels, and of their results.
+//! The stored form of the commands on segments and channels, and of their results. In the stored format,
+//! "forget" means purge.
 
 use quorate_format::v1;
 use quorate_format::v1::data_command::Command as StoredCommand;

@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn aliases_are_created_moved_and_dropped() {
-        let two = || vec![create("books"), create("films"), create_alias("a", "books")];
+        let setup = || vec![create("books"), create("films"), create_alias("a", "books")];
         check(vec![
             (
                 "new",
@@ -142,67 +142,67 @@ mod tests {
                 create_alias("a", "books"),
                 "AliasCreated",
             ),
-            ("again", two(), create_alias("a", "books"), "AliasCreated"),
+            ("repeated create", setup(), create_alias("a", "books"), "AliasCreated"),
             (
-                "for another",
-                two(),
+                "alias of another collection",
+                setup(),
                 create_alias("a", "films"),
                 "the alias \"a\" in database \"default\" points at collection \"books\"; alter it to move it",
             ),
             (
                 "a collection's name",
-                two(),
+                setup(),
                 create_alias("films", "books"),
                 "a collection in database \"default\" is already named \"films\"; choose another alias",
             ),
             (
                 "its own collection's name",
-                two(),
+                setup(),
                 create_alias("books", "books"),
                 "a collection in database \"default\" is already named \"books\"; choose another alias",
             ),
             (
-                "of an alias",
-                two(),
+                "target is an alias",
+                setup(),
                 create_alias("b", "a"),
                 "collection \"a\" in database \"default\": the name is an alias; use the collection's own name",
             ),
             (
-                "of nothing",
+                "target is missing",
                 vec![],
                 create_alias("a", "books"),
                 "there is no collection \"books\" in database \"default\"",
             ),
             (
                 "a bad name",
-                two(),
+                setup(),
                 create_alias("a-b", "books"),
                 "the alias name \"a-b\" may contain only letters, digits and underscores",
             ),
-            ("moved", two(), alter("a", "films"), "AliasAltered"),
-            ("moved to where it is", two(), alter("a", "books"), "AliasAltered"),
+            ("moved", setup(), alter("a", "films"), "AliasAltered"),
+            ("moved to same target", setup(), alter("a", "books"), "AliasAltered"),
             (
-                "moved, but not there",
-                two(),
+                "moving a missing alias",
+                setup(),
                 alter("b", "films"),
                 "there is no alias \"b\" in database \"default\"",
             ),
             (
-                "moved to nothing",
-                two(),
+                "moved to a missing collection",
+                setup(),
                 alter("a", "maps"),
                 "there is no collection \"maps\" in database \"default\"",
             ),
-            ("dropped", two(), drop("", "a"), "AliasDropped { existed: true }"),
+            ("dropped", setup(), drop("", "a"), "AliasDropped { existed: true }"),
             (
-                "dropped, but not there",
-                two(),
+                "dropping a missing alias",
+                setup(),
                 drop("", "b"),
                 "AliasDropped { existed: false }",
             ),
             (
-                "dropped from no database",
-                two(),
+                "dropped from a missing database",
+                setup(),
                 drop("db", "a"),
                 "there is no database \"db\"",
             ),
@@ -228,7 +228,7 @@ mod tests {
         }
         let aliases = |log: &Log, name: &str| {
             let image = log.image();
-            image.describe_collection("", name).expect("there").aliases
+            image.describe_collection("", name).expect("the object exists").aliases
         };
         assert_eq!(aliases(&log, "a"), ["a", "z"]);
         assert!(log.apply(&alter("z", "films")).is_ok());
@@ -237,11 +237,11 @@ mod tests {
             (vec!["a".into()], vec!["z".into()])
         );
         let image = log.image();
-        let alias = image.describe_alias("", "z").expect("there");
+        let alias = image.describe_alias("", "z").expect("the object exists");
         assert_eq!(alias.collection_name, "films");
         let page = image
             .list_aliases("", "films", &PageRequest::default())
-            .expect("there");
+            .expect("the object exists");
         assert_eq!(page.items, [alias]);
     }
 

@@ -77,7 +77,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
             .get(txn, work)
             .expect("an assignment refers to an existing work item");
         if had_begun && work.kind().ends() {
-            // Count this as a failure: the task may have killed the worker, and would kill the next ones too.
+            // Fail an interrupted task (`ends`): it may have killed this worker, and could kill others.
             report::fail(txn, id, work, &before, "its worker was gone before it was done");
             continue;
         }

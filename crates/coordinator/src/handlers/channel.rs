@@ -1,4 +1,4 @@
-//! Opens and closes the data channels of collections.
+//! Creates and retires the work items through which data nodes are assigned a collection's channels.
 
 use quorate_state::feature;
 
@@ -21,17 +21,17 @@ fn channels(collection: &Collection) -> impl Iterator<Item = Work> + use<> {
     })
 }
 
-/// Creates the work items for the channels of a new collection.
+/// Creates the work items for a new collection's channels, if the feature level supports assigning work.
 pub(crate) fn open_channels(txn: &mut Txn<'_>, collection: &Collection) {
     if txn.counters.feature_level >= feature::WORK {
         for channel in channels(collection) {
-            work::ensure(txn, channel, CHANNEL_WEIGHT, 0);
+            work::ensure(txn, channel, CHANNEL_WEIGHT, /* priority */ 0);
         }
     }
 }
 
-/// Retires the channels of a dropped collection, cancels its background jobs on segments, and starts one that
-/// drops them.
+/// Retires the channels of a dropped collection, cancels its segment jobs, and starts a job to drop its
+/// segments.
 pub(crate) fn close_channels(txn: &mut Txn<'_>, collection: &Collection) {
     for channel in channels(collection) {
         work::retire(txn, channel);
@@ -48,8 +48,9 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: CollectionId, partit
     drop_segments::begin(txn, collection, Some(partition));
 }
 
-/// Opens the channels of the first collection after `after`. Returns its id, or `None` at the end.
-pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
+/// A step of the upgrade job for collections that predate work assignment: opens the channels of the first
+/// collection after id `after`. Returns that collection's id, or `None` at the end.
+pub(crate) fn open_next_collection(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let collection = collection::next_after(txn, CollectionId(after))?;
     open_channels(txn, &collection);
     Some(collection.id.0)

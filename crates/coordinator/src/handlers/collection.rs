@@ -31,7 +31,7 @@ struct Sizes {
 }
 
 impl Sizes {
-    fn of(command: &CreateCollection) -> Result<Self, Rejection> {
+    fn requested_by(command: &CreateCollection) -> Result<Self, Rejection> {
         let in_range = |parameter: &str, number: u32, default: u32, max: u32| match number {
             0 => Ok(default),
             _ => check_range(parameter, number.into(), 1, max.into()).map(|()| number),
@@ -75,7 +75,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateCollection) -> Result<Re
     name::check(NameKind::Collection, name)?;
     check_description("description", &command.description)?;
     command.schema.check()?;
-    let sizes = Sizes::of(command)?;
+    let sizes = Sizes::requested_by(command)?;
     let has_partition_key = command.schema.has_partition_key();
     properties::check_collection("properties", &command.properties, has_partition_key)?;
     let database_id = database::find(txn, database)?;

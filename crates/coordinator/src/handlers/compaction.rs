@@ -2,7 +2,7 @@
 //!
 //! The swap is one transaction, so every reader sees each row in exactly one segment. It is rejected if an
 //! input has changed since it was read, because the outputs would lack that change. A repeated report gets
-//! the same result as the first. Quorate neither plans nor runs compactions.
+//! the same result as the first report. Quorate neither plans nor runs compactions.
 
 use std::collections::BTreeSet;
 
@@ -46,10 +46,10 @@ pub(crate) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Resul
     for input in &inputs {
         let mut dropped = input.clone();
         dropped.enter(SegmentState::Dropped, txn.log_time);
-        data::derived::put(txn, &dropped);
+        data::segment_tables::put(txn, &dropped);
     }
     for output in &outputs {
-        data::derived::put(txn, output);
+        data::segment_tables::put(txn, output);
     }
     let (inputs, outputs) = (&inputs, &outputs);
     segment_event::publish(txn, SegmentEvent::Compacted { inputs, outputs });
@@ -80,8 +80,8 @@ fn input_ids(command: &CompleteCompaction) -> Vec<SegmentId> {
     command.inputs.iter().map(|(id, _)| *id).collect()
 }
 
-/// Whether this compaction has already been applied. One without outputs leaves no evidence, so its retry is
-/// rejected because the inputs have changed.
+/// Whether this compaction has already been applied. A compaction without outputs leaves no trace, so its
+/// retry is rejected because the inputs have changed.
 fn is_done(txn: &Txn<'_>, command: &CompleteCompaction) -> bool {
     let from = input_ids(command);
     let exists = |output: &CompactedSegment| {

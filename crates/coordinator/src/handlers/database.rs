@@ -100,13 +100,13 @@ mod tests {
         let in_db = || create_with("books", |create| create.database = "db".into());
         check(vec![
             (
-                "a name is taken once",
+                "a duplicate name",
                 vec![create_database("db")],
                 create_database("db"),
                 "database \"db\" already exists",
             ),
             (
-                "the default one is there",
+                "the default database already exists",
                 vec![],
                 create_database("default"),
                 "database \"default\" already exists",
@@ -118,49 +118,49 @@ mod tests {
                 "the database name \"d b\" may contain only letters, digits and underscores",
             ),
             (
-                "an empty one is dropped",
+                "an empty database is dropped",
                 vec![create_database("db")],
                 drop("db"),
                 "DatabaseDropped { existed: true }",
             ),
             (
-                "dropping a missing one succeeds",
+                "dropping a missing database succeeds",
                 vec![],
                 drop("db"),
                 "DatabaseDropped { existed: false }",
             ),
             (
-                "one with collections stays",
+                "a database with collections cannot be dropped",
                 vec![create_database("db"), in_db()],
                 drop("db"),
                 "the database \"db\" still has collections; drop or move them first",
             ),
             (
-                "the default one stays",
+                "the default database cannot be dropped",
                 vec![],
                 drop("default"),
                 "the default database cannot be dropped",
             ),
             (
-                "an empty name is the default one",
+                "an empty name means the default database",
                 vec![],
                 drop(""),
                 "the default database cannot be dropped",
             ),
             (
-                "a missing one cannot be altered",
+                "a missing database cannot be altered",
                 vec![],
                 alter("db", &[], &[]),
                 "there is no database \"db\"",
             ),
             (
-                "the default one is altered",
+                "the default database can be altered",
                 vec![],
                 alter("", &[("k", "v")], &["x"]),
                 "DatabaseAltered",
             ),
             (
-                "a key is set or removed",
+                "a key cannot be both set and removed",
                 vec![],
                 alter("", &[("k", "v")], &["k"]),
                 "the parameter remove.k is both set and removed; do one of them",
@@ -195,7 +195,7 @@ mod tests {
         assert!(log.apply(&alter("", &[("a", "1"), ("b", "2")], &[])).is_ok());
         assert!(log.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
         let image = log.image();
-        let database = image.describe_database("").expect("always there");
+        let database = image.describe_database("").expect("the object exists");
         assert_eq!(database.properties, [("b".to_owned(), "3".to_owned())].into());
         assert!(log.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
         assert_eq!(log.image().revision(), image.revision());

@@ -1,4 +1,4 @@
-//! Passes each command to its handler.
+//! Routes each coordinator command to its handler.
 
 use super::{
     alias, collection, compaction, database, drop_segments, id, index, job, load, partition, report,
@@ -17,7 +17,6 @@ use crate::txn::Txn;
 use crate::work;
 use crate::work::command::{WorkCommand, WorkReply};
 
-/// Runs the handler of a command.
 pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rejection> {
     match command {
         Command::CreateDatabase(command) => database::create(txn, command),
@@ -47,7 +46,6 @@ pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rej
     }
 }
 
-/// Executes a command on segments and channels.
 fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, Rejection> {
     match command {
         DataCommand::AssignSegment { wanted } => assign::assign(txn, wanted),
@@ -68,7 +66,6 @@ fn execute_data(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, R
     }
 }
 
-/// Executes a command on indexes.
 fn execute_index(txn: &mut Txn<'_>, command: &IndexCommand) -> Result<IndexReply, Rejection> {
     match command {
         IndexCommand::Create(create) => index::create(txn, create),
@@ -77,7 +74,6 @@ fn execute_index(txn: &mut Txn<'_>, command: &IndexCommand) -> Result<IndexReply
     }
 }
 
-/// Executes a command on loads or resource groups.
 pub(crate) fn execute_query(txn: &mut Txn<'_>, command: &QueryCommand) -> Result<QueryReply, Rejection> {
     match command {
         QueryCommand::Load(command) => load::load(txn, command),
@@ -90,7 +86,6 @@ pub(crate) fn execute_query(txn: &mut Txn<'_>, command: &QueryCommand) -> Result
     }
 }
 
-/// Executes a command on assignments.
 fn execute_work(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, Rejection> {
     match command {
         WorkCommand::Assign { moves } => Ok(super::assign::assign(txn, moves)),

@@ -1,6 +1,6 @@
-//! Drops segments, and later purges their rows.
+//! Drops segments, and later purges their metadata.
 //!
-//! Dropping a segment marks it, and ends its loading and indexing. Its row stays for a while, because
+//! Dropping a segment marks it, and ends its loading and indexing. Its metadata stays for a while, because
 //! whatever deletes the files needs to list them; Quorate does not delete files. The segments of a dropped
 //! collection or partition are dropped by a background job.
 
@@ -10,7 +10,7 @@ use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 use super::segment_event;
 use crate::catalog::collection::check_exists;
 use crate::data::command::DataReply;
-use crate::data::derived::purge_cutoff;
+use crate::data::segment_tables::purge_cutoff;
 use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};
 use crate::data::{self, flush};
@@ -23,11 +23,11 @@ use crate::work::job::{self, JobKind};
 /// The maximum number of segments that one call of [`drop_next`] scans.
 const SCANNED_MAX: usize = 16;
 
-/// Drops a segment that is not dropped yet, and notifies the other domains.
+/// Drops a segment that is not dropped yet, and notifies loading and indexing.
 pub(crate) fn drop_one(txn: &mut Txn<'_>, segment: &Segment) {
     let mut dropped = segment.clone();
     dropped.enter(SegmentState::Dropped, txn.log_time);
-    data::derived::put(txn, &dropped);
+    data::segment_tables::put(txn, &dropped);
     if segment.state.is_open() {
         flush::notify_data_node(txn, segment);
     }
@@ -60,7 +60,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Opti
     if !has_any {
         return;
     }
-    let (kind, part) = match partition {
+    let (kind, partition_id) = match partition {
         Some(partition) => (JobKind::DropPartitionSegments, partition.0),
         None => (JobKind::DropCollectionSegments, 0),
     };
@@ -94,14 +94,14 @@ pub(crate) fn drop_next(
 /// Purges a batch of dropped segments whose retention time has passed.
 pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
     let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |until| {
-        data::derived::dropped_until(txn, until)
+        data::segment_tables::dropped_until(txn, until)
             .take(SEGMENTS_PER_COMMAND_MAX)
             .collect()
     });
     for &(collection, id) in &expired {
         let segment = segment::get(txn, collection, id).expect("the index refers to an existing segment");
         segment_event::publish(txn, SegmentEvent::Purged(&segment));
-        data::derived::purge(txn, &segment);
+        data::segment_tables::purge(txn, &segment);
     }
     DataReply::Purged {
         count: expired.len() as u32,

@@ -11,7 +11,6 @@ use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::txn::Txn;
 
-/// Allocates consecutive ids.
 pub(crate) fn allocate(txn: &mut Txn<'_>, command: &AllocId) -> Result<Reply, Rejection> {
     let count = command.count;
     check_range("count", count, 1, IDS_PER_REQUEST_MAX)?;

@@ -33,8 +33,8 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexRe
     })?;
     let metric_type = rules::check(field, command.index_type, command.metric_type, &command.params)?;
     let indexes = definition::of_collection(txn, collection.id);
-    let of_field = indexes.iter().find(|index| index.field_id == field.id);
-    let name = match (command.name.as_str(), of_field) {
+    let existing = indexes.iter().find(|index| index.field_id == field.id);
+    let name = match (command.name.as_str(), existing) {
         ("", Some(index)) => index.name.as_str(),
         ("", None) => field.name.as_str(),
         (name, _) => name,
@@ -45,7 +45,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexRe
         name: truncated(name),
         why,
     };
-    if let Some(index) = of_field {
+    if let Some(index) = existing {
         return if index.name == name && index.is_same(command, metric_type) {
             Ok(IndexReply::Created { id: index.id })
         } else {
@@ -102,7 +102,7 @@ pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     let indexes = definition::of_collection(txn, collection);
     for index in &indexes {
         INDEXES.delete(txn, (collection, index.id));
-        job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
+        job::cancel_build_job(txn, JobKind::BuildIndex, index.collection, index.id.0);
     }
     if !indexes.is_empty() {
         job::begin(txn, JobKind::RemoveIndex, collection, build::ALL.0);

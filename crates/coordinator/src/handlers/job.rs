@@ -1,4 +1,5 @@
-//! Runs the steps of background jobs.
+//! Runs the steps of background jobs. `job.part` is the id of the job's target: a replica, partition, index
+//! or last segment. The `Adopt` jobs upgrade collections and sessions that predate work assignment.
 
 use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
 
@@ -16,8 +17,8 @@ pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
     };
     for _ in 0..JOB_STEP_OBJECTS_MAX {
         let next = match job.kind {
-            JobKind::AdoptCollections => channel::adopt_next(txn, after),
-            JobKind::AdoptSessions => session::adopt_next(txn, after),
+            JobKind::AdoptCollections => channel::open_next_collection(txn, after),
+            JobKind::AdoptSessions => session::enroll_next_worker(txn, after),
             JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.part, after),
             JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.part, after),
             JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, after),

@@ -11,7 +11,7 @@ use crate::data::segment;
 use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
 use crate::query::command::{LoadCollection, QueryReply, ReleaseCollection, TransferReplicas};
 use crate::query::group::{self, DEFAULT_RESOURCE_GROUP};
-use crate::query::handoff::{channel_of, leave, serve};
+use crate::query::handoff::{channel_work, stop_serving, serve};
 use crate::query::load;
 use crate::query::load::{LOADS, Load, QueryReplica};
 use crate::query::partitions::LoadedPartitions;
@@ -26,7 +26,7 @@ use crate::work::job::{self, JobKind};
 fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<Item = Work> + use<> {
     let id = collection.id;
     let shards = 0..collection.shards.len() as u32;
-    shards.map(move |shard| channel_of(id, replica, shard))
+    shards.map(move |shard| channel_work(id, replica, shard))
 }
 
 fn partitions(
@@ -170,16 +170,16 @@ pub(crate) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<
 fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after: &Load) {
     let old_replicas = before.map_or(&[][..], |load| &load.replicas);
     for replica in old_replicas {
-        group::count(txn, &replica.resource_group, -1);
+        group::add_replica_count(txn, &replica.resource_group, -1);
         if after.replica(replica.id).is_none() {
             stop_replica(txn, collection, replica.id);
         }
     }
     for replica in &after.replicas {
-        group::count(txn, &replica.resource_group, 1);
+        group::add_replica_count(txn, &replica.resource_group, 1);
         if !old_replicas.iter().any(|before| before.id == replica.id) {
             for channel in channels(collection, replica.id) {
-                work::ensure(txn, channel, 1, 0);
+                work::ensure(txn, channel, /* weight */ 1, /* priority */ 0);
             }
             job::begin(txn, JobKind::LoadReplicas, collection.id, replica.id.0);
         }
@@ -208,7 +208,7 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, collection: &Collection) {
         return;
     };
     for replica in &load.replicas {
-        group::count(txn, &replica.resource_group, -1);
+        group::add_replica_count(txn, &replica.resource_group, -1);
         stop_replica(txn, collection, replica.id);
     }
     LOADS.delete(txn, collection.id);
@@ -239,12 +239,12 @@ pub(crate) fn reconcile_next(
     let replica = QueryReplicaId(replica);
     let load = load::get(txn, collection).filter(|load| load.replica(replica).is_some())?;
     let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
-    // A replaced segment is in the dropped state. It leaves service with the segments that replace it.
+    // Skip compaction inputs, which are dropped. They leave service when their replacements do.
     if segment.state == SegmentState::Flushed {
         if load.partitions.has(segment.partition) {
             serve(txn, replica, &segment);
         } else {
-            leave(txn, collection, replica, segment.id);
+            stop_serving(txn, collection, replica, segment.id);
         }
     }
     Some(segment.id.0)
@@ -259,6 +259,6 @@ pub(crate) fn release_next(
 ) -> Option<u64> {
     let replica = QueryReplicaId(replica);
     let (segment, _) = work::segments(txn, collection, replica, SegmentId(after)).next()?;
-    leave(txn, collection, replica, segment);
+    stop_serving(txn, collection, replica, segment);
     Some(segment.0)
 }

@@ -1,4 +1,4 @@
-//! The command handlers that change the rows of several tables or domains, with `dispatch` on top.
+//! Handlers of commands that change several tables. `dispatch` routes each command to its handler.
 //!
 //! A handler returns a reply or a rejection. A rejection discards its writes.
 

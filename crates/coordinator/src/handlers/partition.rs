@@ -18,7 +18,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreatePartition) -> Result<Rep
     let name = &command.name;
     name::check(NameKind::Partition, name)?;
     let mut collection = collection::describe(txn, &command.database, &command.collection)?;
-    check_manual(&collection, name)?;
+    reject_if_partition_key(&collection, name)?;
     if let Some(id) = BY_NAME.get(txn, (collection.id, name)) {
         return Ok(Reply::PartitionCreated { id });
     }
@@ -31,7 +31,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreatePartition) -> Result<Rep
     }
     let id = insert(txn, collection.id, name);
     collection.partitions += 1;
-    count(txn, &collection, 1);
+    add_to_totals(txn, &collection, 1);
     collection::put(txn, &collection);
     Ok(Reply::PartitionCreated { id })
 }
@@ -39,7 +39,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreatePartition) -> Result<Rep
 pub(crate) fn drop_partition(txn: &mut Txn<'_>, command: &DropPartition) -> Result<Reply, Rejection> {
     let name = &command.name;
     let mut collection = collection::describe(txn, &command.database, &command.collection)?;
-    check_manual(&collection, name)?;
+    reject_if_partition_key(&collection, name)?;
     if name == DEFAULT_PARTITION {
         return Err(Rejection::PartitionFixed {
             collection: truncated(&collection.name),
@@ -54,13 +54,13 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, command: &DropPartition) -> Resu
     BY_NAME.delete(txn, (collection.id, name));
     channel::drop_partition(txn, collection.id, id);
     collection.partitions -= 1;
-    count(txn, &collection, -1);
+    add_to_totals(txn, &collection, -1);
     collection::put(txn, &collection);
     load::drop_partition(txn, &collection, id);
     Ok(Reply::PartitionDropped { existed: true })
 }
 
-fn check_manual(collection: &Collection, name: &str) -> Result<(), Rejection> {
+fn reject_if_partition_key(collection: &Collection, name: &str) -> Result<(), Rejection> {
     if collection.schema.has_partition_key() {
         return Err(Rejection::PartitionFixed {
             collection: truncated(&collection.name),
@@ -72,7 +72,7 @@ fn check_manual(collection: &Collection, name: &str) -> Result<(), Rejection> {
 }
 
 /// Updates the totals of partitions, and of shards times partitions.
-fn count(txn: &mut Txn<'_>, collection: &Collection, partitions: i64) {
+fn add_to_totals(txn: &mut Txn<'_>, collection: &Collection, partitions: i64) {
     let counts = &mut txn.counts;
     counts.partitions = counts.partitions.wrapping_add_signed(partitions);
     let capacity = partitions * collection.shards.len() as i64;
@@ -88,7 +88,7 @@ pub(crate) fn create_initial(txn: &mut Txn<'_>, collection: &Collection) {
     } else {
         insert(txn, collection.id, DEFAULT_PARTITION);
     }
-    count(txn, collection, collection.partitions.into());
+    add_to_totals(txn, collection, collection.partitions.into());
 }
 
 /// Drops all partitions of a collection that is being dropped.
@@ -101,7 +101,7 @@ pub(crate) fn drop_all(txn: &mut Txn<'_>, collection: &Collection) {
         PARTITIONS.delete(txn, (collection.id, partition.id));
         BY_NAME.delete(txn, (collection.id, &partition.name));
     }
-    count(txn, collection, -i64::from(collection.partitions));
+    add_to_totals(txn, collection, -i64::from(collection.partitions));
 }
 
 fn insert(txn: &mut Txn<'_>, collection_id: CollectionId, name: &str) -> PartitionId {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_created_and_dropped_unless_fixed() {
+    fn partitions_are_created_and_dropped_unless_default_or_keyed() {
         let books = || vec![create("books"), create_partition("books", "p")];
         let keyed = || vec![create_with("k", |create| create.schema = keyed_schema())];
         let by_key =
@@ -146,7 +146,7 @@ mod tests {
                 "PartitionCreated { id: PartitionId(4) }",
             ),
             (
-                "again",
+                "repeated create",
                 books(),
                 create_partition("books", "p"),
                 "PartitionCreated { id: PartitionId(4) }",
@@ -158,7 +158,7 @@ mod tests {
                 "PartitionCreated { id: PartitionId(4) }",
             ),
             (
-                "of nothing",
+                "create in a missing collection",
                 vec![],
                 create_partition("books", "p"),
                 "there is no collection \"books\" in database \"default\"",
@@ -170,7 +170,7 @@ mod tests {
                 "the partition name \"p/q\" may contain only letters, digits, underscores and hyphens",
             ),
             (
-                "with a key",
+                "create with a partition key",
                 keyed(),
                 create_partition("k", "p"),
                 &format!("partition \"p\" of collection \"k\": {by_key}"),
@@ -182,25 +182,25 @@ mod tests {
                 "PartitionDropped { existed: true }",
             ),
             (
-                "not there",
+                "drop a missing partition",
                 books(),
                 drop("books", "q"),
                 "PartitionDropped { existed: false }",
             ),
             (
-                "the default one",
+                "drop the default partition",
                 books(),
                 drop("books", "_default"),
                 "partition \"_default\" of collection \"books\": the default partition cannot be dropped",
             ),
             (
-                "dropped with a key",
+                "drop with a partition key",
                 keyed(),
                 drop("k", "_default_0"),
                 &format!("partition \"_default_0\" of collection \"k\": {by_key}"),
             ),
             (
-                "dropped of nothing",
+                "drop from a missing collection",
                 vec![],
                 drop("books", "p"),
                 "there is no collection \"books\" in database \"default\"",

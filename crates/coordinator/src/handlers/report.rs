@@ -17,7 +17,6 @@ use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
 use crate::work::state::WorkState;
 use crate::{session, work};
 
-/// Applies the reports of one session.
 pub(crate) fn report(
     txn: &mut Txn<'_>,
     session: LeaseId,
@@ -41,7 +40,8 @@ pub(crate) fn report(
     })
 }
 
-/// Applies one report. Returns `None` if it is stale.
+/// Applies one report. Returns `None` if it is stale. `kind().ends()` is true of tasks that run to
+/// completion, which are index builds: holding such a task is not yet a success.
 fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) -> Option<()> {
     let work = report.work;
     let mut assignment = ASSIGNMENTS.get(txn, (worker, work))?;
@@ -71,7 +71,7 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
             return Some(());
         }
         WorkStatus::Built(built) => {
-            let recorded = build::built(txn, work, built);
+            let recorded = build::record_built(txn, work, built);
             // The task ends even if its result is no longer needed.
             work::update::finish(txn, work);
             return recorded;
@@ -89,8 +89,8 @@ pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: Work, before: &Wor
     let why = &why[..why.floor_char_boundary(FAILURE_BYTES_MAX)];
     let mut after = before.clone();
     after.failed(worker, why, txn.log_time);
-    let should_give_up = work.kind().ends() && after.failures >= INDEX_FAILURES_MAX;
-    if should_give_up && build::give_up(txn, work, why).is_some() {
+    let should_abandon = work.kind().ends() && after.failures >= INDEX_FAILURES_MAX;
+    if should_abandon && build::abandon(txn, work, why).is_some() {
         work::update::finish(txn, work);
     } else {
         work::update::put(txn, work, Some(before), after);

@@ -43,7 +43,7 @@ pub(crate) fn save(txn: &mut Txn<'_>, command: &SaveBinlogPaths) -> Result<DataR
         };
         let before = segment.state;
         segment.save(saved, txn.log_time)?;
-        data::derived::put(txn, &segment);
+        data::segment_tables::put(txn, &segment);
         let is_flushed = segment.state == SegmentState::Flushed && before != segment.state;
         if segment.state == SegmentState::Growing && segment.is_full() {
             flush::seal(txn, segment);

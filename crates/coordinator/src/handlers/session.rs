@@ -96,7 +96,7 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
 pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, Rejection> {
     let &CloseSession { session, epoch } = command;
     if !session::is_live(txn, session, epoch) {
-        // Both numbers have been allocated, so such a session may have existed.
+        // If both the id and the epoch were once allocated, the session may have existed.
         let existed = session.0 <= txn.counters.last_id && epoch.0 <= txn.counters.last_epoch && epoch.0 > 0;
         return Err(if existed && !SESSIONS.has(txn, session) {
             Rejection::SessionFenced { session, epoch }
@@ -125,9 +125,9 @@ fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
     Some(session)
 }
 
-/// Lets the first session after `after` accept assignments, unless it is a proxy's. Returns its id, or `None`
-/// at the end.
-pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
+/// A step of the upgrade job for sessions that predate work assignment: gives the first session after id
+/// `after` a worker id (`work_as`), unless it is a proxy's. Returns its id, or `None` at the end.
+pub(crate) fn enroll_next_worker(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let after = SESSIONS.key(LeaseId(after));
     let (_, mut session) = SESSIONS.scan(txn, SESSIONS.start(), Some(&after)).next()?;
     if session.work_as.is_none() && session.worker.kind != WorkerKind::Proxy {
@@ -186,38 +186,38 @@ mod tests {
 
     #[test]
     fn sessions_open_close_expire_and_fence() {
-        let one = || vec![open_session("q1")];
-        let two = || vec![open_session("q1"), open_session("q1")];
+        let opened = || vec![open_session("q1")];
+        let reopened = || vec![open_session("q1"), open_session("q1")];
         let fenced =
             "session 2 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one";
         check(vec![
             (
-                "the first",
+                "the first session",
                 vec![],
                 open_session("q1"),
                 "SessionOpened { session: LeaseId(2), epoch: Epoch(1), replaced: None }",
             ),
             (
                 "another worker",
-                one(),
+                opened(),
                 open_session("q2"),
                 "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: None }",
             ),
             (
                 "the same name, another kind",
-                one(),
+                opened(),
                 open_with(|open| open.worker.kind = WorkerKind::Proxy),
                 "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: None }",
             ),
             (
                 "the same worker again",
-                one(),
+                opened(),
                 open_session("q1"),
                 "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: Some(LeaseId(2)) }",
             ),
-            ("closed", one(), close(2, 1), "SessionClosed"),
-            ("the older one is fenced", two(), close(2, 1), fenced),
-            ("the later one closes", two(), close(3, 2), "SessionClosed"),
+            ("closed", opened(), close(2, 1), "SessionClosed"),
+            ("old session is fenced", reopened(), close(2, 1), fenced),
+            ("new session closes", reopened(), close(3, 2), "SessionClosed"),
             (
                 "closed twice",
                 vec![open_session("q1"), close(2, 1)],
@@ -231,14 +231,14 @@ mod tests {
                 fenced,
             ),
             (
-                "of the future",
-                one(),
+                "closing an id that was never allocated",
+                opened(),
                 close(9, 1),
                 "there is no session 9 with epoch 1",
             ),
             (
-                "of another epoch",
-                two(),
+                "closing with the wrong epoch",
+                reopened(),
                 close(3, 1),
                 "there is no session 3 with epoch 1",
             ),
@@ -250,7 +250,7 @@ mod tests {
             ),
             (
                 "unknown leases are skipped",
-                two(),
+                reopened(),
                 expire(&[2, 3, 3, 99]),
                 "LeasesExpired { count: 1 }",
             ),
@@ -306,13 +306,13 @@ mod tests {
                 "the parameter worker.capacity is empty",
             ),
             (
-                "too short",
+                "a TTL that is too short",
                 vec![],
                 open_with(|o| o.ttl_ms = 999),
                 "the parameter ttl_ms must be from 1000 to 86400000",
             ),
             (
-                "too long",
+                "a TTL that is too long",
                 vec![],
                 open_with(|o| o.ttl_ms = u64::MAX),
                 "the parameter ttl_ms must be from 1000 to 86400000",

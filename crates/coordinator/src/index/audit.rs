@@ -1,5 +1,5 @@
-//! Audits indexes: each flushed segment has one task or result for each index that needs building, and none
-//! for any other.
+//! Audits indexes: each flushed segment has one task or result for each index that needs building, and
+//! nothing for other indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,13 @@ use crate::work;
 use crate::work::item::{Work, WorkKind};
 use crate::work::job::{self, JobKind};
 
-/// Decodes a row of this domain, and returns its index or segment id. Returns `None` if it is invalid.
+/// Decodes an index definition or a segment's build results, and returns its index or segment id. Returns
+/// `None` if it is invalid.
 pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
     match TableTag::of(key)? {
         TableTag::Index => definition::read(key, value).map(|index| index.id.0),
         TableTag::SegmentIndex => {
-            let row = build::check(key, value)?;
+            let row = build::decode(key, value)?;
             let is_sorted = row.results.is_sorted_by(|a, b| a.index < b.index);
             (is_sorted && !row.results.is_empty()).then_some(row.segment.0)
         }
@@ -27,7 +28,7 @@ pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
     }
 }
 
-/// Checks all rows of the domain. `collections` must be all collections, in id order.
+/// Checks all index definitions, tasks and results. `collections` must be all collections, in id order.
 pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), Inconsistency> {
     let jobs: BTreeSet<_> = job::all(rows)
         .map(|job| (job.kind, job.collection, job.part))
@@ -56,10 +57,10 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
         versions.insert((index.collection, index.id), index.version);
         if !has_job(JobKind::BuildIndex, index.collection, index.id) {
             let segments = segment::of_collection(rows, index.collection, SegmentId(0));
-            let built = segments.filter(|segment| {
+            let to_build = segments.filter(|segment| {
                 segment.state == SegmentState::Flushed && build::needs_build(&index, segment)
             });
-            expected.extend(built.map(|segment| (index.collection, segment.id, index.id)));
+            expected.extend(to_build.map(|segment| (index.collection, segment.id, index.id)));
         }
     }
     // Segments are looked up only while a background job is running, because this visits every result in the

@@ -26,10 +26,10 @@ const RESULTS: Table<(CollectionId, SegmentId), Results> = Table::new(TableTag::
 pub(crate) const ALL: IndexId = IndexId(0);
 
 /// The priority of segments that already existed when an index was created or altered.
-const BACKLOG: u32 = 0;
+const BACKLOG_PRIORITY: u32 = 0;
 /// The priority of newly written segments. They go first because they are few, and are searched without an
 /// index until then.
-const FRESH: u32 = 1;
+const NEW_SEGMENT_PRIORITY: u32 = 1;
 
 /// The build results of one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
     };
     for index in definition::of_collection(txn, first.collection) {
         for segment in new {
-            schedule_build(txn, &index, segment, FRESH);
+            schedule_build(txn, &index, segment, NEW_SEGMENT_PRIORITY);
         }
     }
 }
@@ -145,7 +145,7 @@ pub(crate) fn build_next(
     let index = definition::get(txn, collection, index)?;
     let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
     if segment.state == SegmentState::Flushed {
-        schedule_build(txn, &index, &segment, BACKLOG);
+        schedule_build(txn, &index, &segment, BACKLOG_PRIORITY);
     }
     Some(segment.id.0)
 }
@@ -158,7 +158,7 @@ pub(crate) fn is_within_limits(built: &BuiltIndex) -> bool {
 }
 
 /// Records the result of a task. Returns `None` if its index or its segment has been dropped.
-pub(crate) fn built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) -> Option<()> {
+pub(crate) fn record_built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) -> Option<()> {
     let (collection, segment) = record(txn, task, IndexOutcome::Built(built.clone()))?;
     index_changed(txn, collection, segment);
     Some(())
@@ -166,7 +166,7 @@ pub(crate) fn built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) -> Option
 
 /// Records that a task was abandoned after too many failures. Returns `None` if it is not a task of an
 /// existing index and segment.
-pub(crate) fn give_up(txn: &mut Txn<'_>, task: Work, why: &str) -> Option<()> {
+pub(crate) fn abandon(txn: &mut Txn<'_>, task: Work, why: &str) -> Option<()> {
     record(txn, task, IndexOutcome::GivenUp { why: why.to_owned() }).map(drop)
 }
 
@@ -198,7 +198,7 @@ fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId
     let is_selected = |id: IndexId| index == ALL || index == id;
     let tasks: Vec<_> = work::of_scope(txn, WorkKind::IndexTask, collection, segment.0)
         .map(|(task, _)| task)
-        .filter(|task| is_selected(IndexId(task.parts().2)))
+        .filter(|task| is_selected(IndexId(task.parts().2))) // The task's index id.
         .collect();
     for task in tasks {
         work::retire(txn, task);
@@ -236,7 +236,7 @@ pub(crate) fn remove_next(
         segment: after,
         index: IndexId(u64::MAX),
     };
-    let task = work::next_after(txn, last).map(|task| task.parts().1);
+    let task = work::next_after(txn, last).map(|task| task.parts().1); // The task's segment id.
     let next = result.into_iter().chain(task).min()?;
     remove_builds(txn, collection, SegmentId(next), index);
     Some(next)
@@ -260,13 +260,12 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, results:
 /// All results, ordered by collection and segment.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Results)> + use<'_, R> {
     RESULTS.scan(rows, RESULTS.start(), None).map(|(key, results)| {
-        let (collection, _) = CollectionId::read(&key[1..]).expect("a key has its parts");
+        let (collection, _) = CollectionId::read(&key[1..]).expect("a results key starts with a collection id");
         (collection, results)
     })
 }
 
-/// Decodes a row of the results table.
-pub(crate) fn check(key: &[u8], value: &[u8]) -> Option<Results> {
+pub(crate) fn decode(key: &[u8], value: &[u8]) -> Option<Results> {
     RESULTS.decode(key, value)
 }
 

@@ -92,7 +92,6 @@ pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = FieldIndex> + use<'
     INDEXES.scan(rows, INDEXES.start(), None).map(|(_, index)| index)
 }
 
-/// Decodes a row of the index table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<FieldIndex> {
     INDEXES.decode(key, value)
 }

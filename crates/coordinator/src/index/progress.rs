@@ -1,7 +1,7 @@
 //! Reports the progress of index builds.
 //!
-//! Progress is computed from the current rows, by scanning at most the segments of one collection. As in
-//! Milvus, rows that need no build count as indexed.
+//! Progress is computed from the current metadata, by scanning at most the segments of one collection. As in
+//! Milvus, the rows of a segment that needs no build count as indexed.
 
 use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule};
 
@@ -107,32 +107,32 @@ impl IndexProgress {
 }
 
 /// The state of an index for a flushed segment, given that segment's `results`.
-fn of_segment(
-    rows: &impl Rows,
+fn segment_state(
+    metadata: &impl Rows,
     index: &FieldIndex,
     segment: &Segment,
     results: &[IndexResult],
 ) -> SegmentIndex {
     let result = results.iter().find(|result| result.index == index.id);
-    let (state, why, built) = match result.map(|result| &result.outcome) {
+    let (state, failure, built) = match result.map(|result| &result.outcome) {
         Some(IndexOutcome::Built(built)) => (IndexState::Finished, String::new(), built.clone()),
         Some(IndexOutcome::GivenUp { why }) => (IndexState::Failed, why.clone(), BuiltIndex::default()),
         None => {
-            let (state, why) = task_state(rows, index, segment);
-            (state, why, BuiltIndex::default())
+            let (state, failure) = task_state(metadata, index, segment);
+            (state, failure, BuiltIndex::default())
         }
     };
     SegmentIndex {
         segment: segment.id,
         rows: segment.rows,
         state,
-        why,
+        why: failure,
         built,
     }
 }
 
 /// The state and failure message of a build that has no result yet.
-fn task_state(rows: &impl Rows, index: &FieldIndex, segment: &Segment) -> (IndexState, String) {
+fn task_state(metadata: &impl Rows, index: &FieldIndex, segment: &Segment) -> (IndexState, String) {
     if !build::needs_build(index, segment) {
         return (IndexState::Finished, String::new());
     }
@@ -141,7 +141,7 @@ fn task_state(rows: &impl Rows, index: &FieldIndex, segment: &Segment) -> (Index
         segment: segment.id,
         index: index.id,
     };
-    match work::work_state(rows, task) {
+    match work::work_state(metadata, task) {
         Some(work_state) if work_state.holder.is_some() => (IndexState::InProgress, work_state.failure),
         Some(work_state) if work_state.failures > 0 => (IndexState::Retry, work_state.failure),
         _ => (IndexState::Unissued, String::new()),
@@ -151,18 +151,18 @@ fn task_state(rows: &impl Rows, index: &FieldIndex, segment: &Segment) -> (Index
 /// The flushed segments of a collection, each with its results. Merging two ordered scans is much faster than
 /// a lookup for each segment.
 fn flushed<R: Rows>(
-    rows: &R,
+    metadata: &R,
     collection: CollectionId,
     after: SegmentId,
 ) -> impl Iterator<Item = (Segment, Vec<IndexResult>)> + use<'_, R> {
-    let results = rows.scan(
+    let results = metadata.scan(
         build::results_prefix(collection),
         Some(&build::results_key(collection, after)),
     );
     let mut results = results
-        .filter_map(|(key, value)| build::check(&key, value))
+        .filter_map(|(key, value)| build::decode(&key, value))
         .peekable();
-    segment::flushed_summaries(rows, collection, after).map(move |segment| {
+    segment::flushed_summaries(metadata, collection, after).map(move |segment| {
         while results.next_if(|row| row.segment < segment.id).is_some() {}
         let row = results.next_if(|row| row.segment == segment.id);
         (segment, row.map_or_else(Vec::new, |row| row.results))
@@ -171,21 +171,21 @@ fn flushed<R: Rows>(
 
 /// The progress of the named index, or of all indexes of the collection if `name` is empty.
 pub(crate) fn statistics(
-    rows: &impl Rows,
+    metadata: &impl Rows,
     database: &str,
     collection: &str,
     name: &str,
 ) -> Result<Vec<IndexProgress>, Rejection> {
     let indexes = if name.is_empty() {
-        definition::of_collection(rows, collection::describe(rows, database, collection)?.id)
+        definition::of_collection(metadata, collection::describe(metadata, database, collection)?.id)
     } else {
-        vec![definition::describe(rows, database, collection, name)?]
+        vec![definition::describe(metadata, database, collection, name)?]
     };
     let mut all: Vec<_> = indexes.into_iter().map(IndexProgress::new).collect();
     if let Some(id) = all.first().map(|first| first.index.collection) {
-        for (segment, results) in flushed(rows, id, SegmentId(0)) {
+        for (segment, results) in flushed(metadata, id, SegmentId(0)) {
             for progress in &mut all {
-                progress.add(of_segment(rows, &progress.index, &segment, &results));
+                progress.add(segment_state(metadata, &progress.index, &segment, &results));
             }
         }
     }
@@ -195,33 +195,33 @@ pub(crate) fn statistics(
 /// Lists the state of an index for each flushed segment, in id order. If `wanted` is not empty, lists only
 /// those segments.
 pub(crate) fn segments(
-    rows: &impl Rows,
+    metadata: &impl Rows,
     (database, collection, name): (&str, &str, &str),
     wanted: &[SegmentId],
     page: &PageRequest,
 ) -> Result<Page<SegmentIndex>, Rejection> {
-    let index = definition::describe(rows, database, collection, name)?;
+    let index = definition::describe(metadata, database, collection, name)?;
     let id = index.collection;
     let after = match page.after(&build::results_prefix(id))? {
         None => SegmentId(0),
         Some(key) => segment_of_key(&key).ok_or_else(|| Rejection::shape("page.token", ShapeRule::Token))?,
     };
     let to_item = |(segment, results): (Segment, Vec<IndexResult>)| {
-        let state = of_segment(rows, &index, &segment, &results);
+        let state = segment_state(metadata, &index, &segment, &results);
         (build::results_key(id, segment.id), state)
     };
     if wanted.is_empty() {
-        return page.collect(flushed(rows, id, after).map(to_item));
+        return page.collect(flushed(metadata, id, after).map(to_item));
     }
     let mut wanted: Vec<_> = wanted.iter().filter(|segment| **segment > after).collect();
     wanted.sort_unstable();
     wanted.dedup();
     let found = wanted
         .into_iter()
-        .filter_map(|segment| segment::get(rows, id, *segment));
+        .filter_map(|segment| segment::get(metadata, id, *segment));
     let flushed = found.filter(|segment| segment.state == SegmentState::Flushed);
     let with_results = flushed.map(|segment| {
-        let results = build::results(rows, id, segment.id);
+        let results = build::results(metadata, id, segment.id);
         (segment, results)
     });
     page.collect(with_results.map(to_item))
@@ -233,6 +233,6 @@ fn segment_of_key(key: &[u8]) -> Option<SegmentId> {
 }
 
 /// The build results of a segment, in order of index id.
-pub(crate) fn results(rows: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
-    build::results(rows, collection, segment)
+pub(crate) fn results(metadata: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
+    build::results(metadata, collection, segment)
 }

@@ -72,13 +72,12 @@ enum Allowed {
 type Params = &'static [(&'static str, Allowed)];
 
 /// The rules of an index type for some field types.
-struct Kind {
+struct TypeRules {
     index_type: IndexType,
     fits: fn(&Field) -> bool,
-    /// The first is the default. Empty for scalar indexes.
+    /// The supported metrics, the default first. Empty for scalar indexes.
     metrics: &'static [MetricType],
     params: Params,
-    /// The required parameters.
     required: &'static [&'static str],
 }
 
@@ -119,8 +118,8 @@ const fn kind(
     fits: fn(&Field) -> bool,
     metrics: &'static [MetricType],
     params: Params,
-) -> Kind {
-    Kind {
+) -> TypeRules {
+    TypeRules {
         index_type,
         fits,
         metrics,
@@ -129,15 +128,15 @@ const fn kind(
     }
 }
 
-const KINDS: &[Kind] = &[
+const TYPE_RULES: &[TypeRules] = &[
     kind(IndexType::AutoIndex, is_dense_or_int8, DENSE, &[]),
     kind(IndexType::AutoIndex, is_binary, BINARY, &[]),
     kind(IndexType::AutoIndex, is_sparse, SPARSE, &[]),
-    kind(IndexType::AutoIndex, is_plain, &[], &[]),
+    kind(IndexType::AutoIndex, is_scalar, &[], &[]),
     kind(IndexType::Flat, is_dense, DENSE, &[]),
     kind(IndexType::IvfFlat, is_dense, DENSE, &[NLIST]),
     kind(IndexType::IvfSq8, is_dense, DENSE, &[NLIST]),
-    Kind {
+    TypeRules {
         required: &["m"],
         ..kind(
             IndexType::IvfPq,
@@ -178,8 +177,8 @@ const KINDS: &[Kind] = &[
     kind(IndexType::BinIvfFlat, is_binary, BINARY, &[NLIST]),
     kind(IndexType::SparseInverted, is_sparse, SPARSE, SPARSE_PARAMS),
     kind(IndexType::SparseWand, is_sparse, SPARSE, SPARSE_PARAMS),
-    kind(IndexType::Inverted, is_plain, &[], &[]),
-    Kind {
+    kind(IndexType::Inverted, is_scalar, &[], &[]),
+    TypeRules {
         required: &["json_path", "json_cast_type"],
         ..kind(
             IndexType::Inverted,
@@ -226,7 +225,7 @@ fn is_number(field: &Field) -> bool {
 }
 
 /// A scalar other than JSON, or an array of them.
-fn is_plain(field: &Field) -> bool {
+fn is_scalar(field: &Field) -> bool {
     field.data_type.is_element() || field.data_type == DataType::Array
 }
 
@@ -234,7 +233,7 @@ fn is_plain(field: &Field) -> bool {
 fn has_few_values(field: &Field) -> bool {
     let value_type = field.element_type.unwrap_or(field.data_type);
     let is_float = matches!(value_type, DataType::Float | DataType::Double);
-    is_plain(field) && !is_float && !field.primary_key
+    is_scalar(field) && !is_float && !field.primary_key
 }
 
 fn invalid(name: &str, rule: IndexRule) -> Rejection {
@@ -251,7 +250,7 @@ pub(crate) fn check(
     metric: Option<MetricType>,
     params: &Properties,
 ) -> Result<Option<MetricType>, Rejection> {
-    let kind = KINDS
+    let kind = TYPE_RULES
         .iter()
         .find(|kind| kind.index_type == index_type && (kind.fits)(field))
         .ok_or_else(|| invalid(&field.name, IndexRule::FieldType))?;
@@ -268,8 +267,8 @@ pub(crate) fn check(
     if let Some(missing) = kind.required.iter().find(|key| !params.contains_key(**key)) {
         return Err(invalid(missing, IndexRule::MissingParameter));
     }
-    let parts = params.get("m").and_then(|parts| parts.parse::<u32>().ok());
-    if parts.is_some_and(|parts| !field.dimension.is_multiple_of(parts)) {
+    let subvectors = params.get("m").and_then(|subvectors| subvectors.parse::<u32>().ok());
+    if subvectors.is_some_and(|subvectors| !field.dimension.is_multiple_of(subvectors)) {
         return Err(invalid("m", IndexRule::Divisor));
     }
     Ok(metric.or(kind.metrics.first().copied()))
@@ -355,11 +354,11 @@ mod tests {
             AutoIndex, BinFlat, BinIvfFlat, Bitmap, DiskAnn, Flat, Hnsw, Inverted, IvfFlat, IvfPq, IvfSq8,
             Scann, SparseInverted, SparseWand, StlSort, Trie,
         };
-        const OF: &str = "the index is not valid, \"f\": this index type does not support this field";
+        const UNSUPPORTED: &str = "the index is not valid, \"f\": this index type does not support this field";
         let with_metric = |metric: &str| format!("Some({metric})");
         let named = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
-        type Given<'a> = &'a [(&'a str, &'a str)];
-        let cases: Vec<(DataType, IndexType, Given<'_>, String)> = vec![
+        type Pairs<'a> = &'a [(&'a str, &'a str)];
+        let cases: Vec<(DataType, IndexType, Pairs<'_>, String)> = vec![
             (FloatVector, AutoIndex, &[], with_metric("Cosine")),
             (FloatVector, Flat, &[], with_metric("Cosine")),
             (FloatVector, IvfFlat, &[("nlist", "65536")], with_metric("Cosine")),
@@ -423,9 +422,9 @@ mod tests {
                 &[("with_raw_data", "perhaps")],
                 "the parameter params.with_raw_data is neither true nor false".into(),
             ),
-            (FloatVector, Inverted, &[], OF.into()),
+            (FloatVector, Inverted, &[], UNSUPPORTED.into()),
             (Int8Vector, Hnsw, &[], with_metric("Cosine")),
-            (Int8Vector, IvfFlat, &[], OF.into()),
+            (Int8Vector, IvfFlat, &[], UNSUPPORTED.into()),
             (BinaryVector, BinFlat, &[], with_metric("Hamming")),
             (
                 BinaryVector,
@@ -433,7 +432,7 @@ mod tests {
                 &[("nlist", "1")],
                 with_metric("Hamming"),
             ),
-            (BinaryVector, Hnsw, &[], OF.into()),
+            (BinaryVector, Hnsw, &[], UNSUPPORTED.into()),
             (SparseFloatVector, SparseWand, &[], with_metric("Ip")),
             (
                 SparseFloatVector,
@@ -456,16 +455,16 @@ mod tests {
                     "it must be DAAT_MAXSCORE, DAAT_WAND or TAAT_NAIVE",
                 ),
             ),
-            (SparseFloatVector, Flat, &[], OF.into()),
+            (SparseFloatVector, Flat, &[], UNSUPPORTED.into()),
             (Int64, StlSort, &[], "None".into()),
-            (Int64, Trie, &[], OF.into()),
+            (Int64, Trie, &[], UNSUPPORTED.into()),
             (VarChar, Trie, &[], "None".into()),
-            (VarChar, StlSort, &[], OF.into()),
-            (VarChar, Hnsw, &[], OF.into()),
+            (VarChar, StlSort, &[], UNSUPPORTED.into()),
+            (VarChar, Hnsw, &[], UNSUPPORTED.into()),
             (Bool, Bitmap, &[], "None".into()),
-            (Double, Bitmap, &[], OF.into()),
+            (Double, Bitmap, &[], UNSUPPORTED.into()),
             (Array, Inverted, &[], "None".into()),
-            (Json, AutoIndex, &[], OF.into()),
+            (Json, AutoIndex, &[], UNSUPPORTED.into()),
             (
                 Json,
                 Inverted,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_state::{Counters, FixedKey, Inconsistency, Rows, TableTag, feature};
 
 use super::group::{self, DEFAULT_RESOURCE_GROUP};
-use super::handoff::{self, Handoff, work_of};
+use super::handoff::{self, Handoff, segment_work};
 use super::load::{self, Load};
 use super::partitions::LoadedPartitions;
 use crate::catalog::{collection, partition};
@@ -18,7 +18,6 @@ use crate::work::job::{self, JobKind};
 
 type HandoffKey = (CollectionId, (QueryReplicaId, SegmentId));
 
-/// The rows collected for the query audit.
 #[derive(Default)]
 pub(crate) struct QueryAudit {
     loads: BTreeMap<CollectionId, Load>,
@@ -26,10 +25,10 @@ pub(crate) struct QueryAudit {
     /// Each group with its stored replica count.
     groups: BTreeMap<String, u64>,
     /// The groups that nodes were transferred to.
-    named: BTreeSet<String>,
+    transfer_targets: BTreeSet<String>,
 }
 
-fn object<T>(what: &'static str, id: u64) -> Result<T, Inconsistency> {
+fn inconsistent<T>(what: &'static str, id: u64) -> Result<T, Inconsistency> {
     Err(Inconsistency::Object { what, id })
 }
 
@@ -50,7 +49,7 @@ impl QueryAudit {
                 self.groups.insert(group.name, group.replicas);
             }
             TableTag::NodeGroup => {
-                self.named.insert(group::read_node(key, value)?);
+                self.transfer_targets.insert(group::read_node(key, value)?);
             }
             TableTag::Balance => group::check_balance(key, value).then_some(())?,
             _ => return None,
@@ -75,7 +74,7 @@ impl QueryAudit {
             for replica in &load.replicas {
                 match counted.get_mut(replica.resource_group.as_str()) {
                     Some(replicas) => *replicas += 1,
-                    None => return object("the resource group of replica", replica.id.0),
+                    None => return inconsistent("the resource group of replica", replica.id.0),
                 }
             }
         }
@@ -86,9 +85,9 @@ impl QueryAudit {
         let has_default = self.groups.contains_key(DEFAULT_RESOURCE_GROUP);
         if !counted.into_iter().eq(stored)
             || has_default != (counters.feature_level >= feature::WORK)
-            || !self.named.iter().all(|name| self.groups.contains_key(name))
+            || !self.transfer_targets.iter().all(|name| self.groups.contains_key(name))
         {
-            return object("a resource group among", self.groups.len() as u64);
+            return inconsistent("the resource groups; group count", self.groups.len() as u64);
         }
         Ok(())
     }
@@ -110,14 +109,15 @@ impl QueryAudit {
         let actual =
             work::of_kind(rows, WorkKind::QueryChannel).filter(|(_, work_state)| !work_state.retired);
         if !actual.map(|(work, _)| work).eq(expected) {
-            return object("a shard to be led among", self.loads.len() as u64);
+            return inconsistent("the shard leader work items; load count", self.loads.len() as u64);
         }
         Ok(())
     }
 
+    /// Checks the handoffs, which record where a new segment's data is served until a node has loaded it.
     fn check_handoffs(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
         for ((collection, (replica, segment)), handoff) in &self.handoffs {
-            let work_state = work::work_state(rows, work_of(*collection, *replica, *segment));
+            let work_state = work::work_state(rows, segment_work(*collection, *replica, *segment));
             let is_wanted = work_state.is_some_and(|work_state| !work_state.retired);
             let is_sorted = handoff.together.is_sorted() && handoff.replaced.is_sorted();
             let is_shared = handoff.together.iter().all(|id| {
@@ -130,7 +130,7 @@ impl QueryAudit {
             let is_well_formed = handoff.waits() == handoff.together.contains(segment)
                 && handoff.waits() != handoff.together.is_empty();
             if !is_wanted || !is_sorted || !is_shared || !is_well_formed {
-                return object("the handoff of segment", segment.0);
+                return inconsistent("the handoff of segment", segment.0);
             }
         }
         Ok(())
@@ -175,11 +175,11 @@ impl QueryAudit {
             let is_orphan =
                 segment::get(rows, collection, SegmentId(segment)).is_some_and(|s| !partition_exists(&s));
             if !is_orphan && !jobs.contains(&(collection, QueryReplicaId(replica))) {
-                return object("the work of serving segment", segment);
+                return inconsistent("the work item of segment", segment);
             }
         }
         match expected.first() {
-            Some((_, (_, segment))) => object("the work of serving segment", segment.0),
+            Some((_, (_, segment))) => inconsistent("the work item of segment", segment.0),
             None => Ok(()),
         }
     }
@@ -201,6 +201,6 @@ fn check_load(rows: &impl Rows, counters: &Counters, load: &Load) -> Result<(), 
     if is_valid {
         Ok(())
     } else {
-        object("what is loaded of collection", load.collection.0)
+        inconsistent("the load of collection", load.collection.0)
     }
 }

@@ -84,7 +84,7 @@ stored_messages! {
         collection: String,
         /// Empty means all partitions, including future ones.
         partitions: Vec<String>,
-        /// 0 keeps the current number, or means one.
+        /// The number of replicas. 0 keeps the current number; a new load gets one per group, at least one.
         replicas: u32,
         /// Assigned to the replicas in turn. Empty keeps the replicas where they are.
         resource_groups: Vec<String>,

@@ -98,12 +98,12 @@ pub(crate) fn drop_group(txn: &mut Txn<'_>, name: &str) -> Result<QueryReply, Re
             name: truncated(name),
         });
     }
-    // The remaining transfers are of absent nodes. If these return, they join the group that they declare.
-    let left: Vec<_> = transferred(txn)
+    // Delete the transfers of offline nodes. If those nodes return, they join their declared group.
+    let offline: Vec<_> = transferred(txn)
         .filter(|(_, group)| group == name)
         .map(|(node, _)| node)
         .collect();
-    for ScopedName(kind, node) in left {
+    for ScopedName(kind, node) in offline {
         NODES.delete(txn, (kind, &node));
     }
     GROUPS.delete(txn, name);
@@ -152,8 +152,7 @@ pub(crate) fn find(rows: &impl Rows, name: &str) -> Result<String, Rejection> {
     Ok(describe(rows, name)?.name)
 }
 
-/// Adds `replicas` to a group's replica count.
-pub(crate) fn count(txn: &mut Txn<'_>, name: &str, replicas: i64) {
+pub(crate) fn add_replica_count(txn: &mut Txn<'_>, name: &str, replicas: i64) {
     let mut group = GROUPS
         .get(txn, name)
         .expect("a group stays while it has replicas");
@@ -176,7 +175,7 @@ pub(crate) fn groups<R: Rows>(rows: &R) -> impl Iterator<Item = ResourceGroup> +
     GROUPS.scan(rows, GROUPS.start(), None).map(|(_, group)| group)
 }
 
-/// The group of a worker: the one that it was transferred to, or else the one that it declares.
+/// The group of a worker: the group that it was transferred to, or else the group that it declares.
 pub(crate) fn group_of(rows: &impl Rows, worker: &Worker) -> String {
     let named = || {
         let named = &worker.resource_group;
@@ -210,7 +209,6 @@ fn transferred<R: Rows>(rows: &R) -> impl Iterator<Item = (ScopedName<WorkerKind
     })
 }
 
-/// Decodes a row of the groups table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ResourceGroup> {
     GROUPS.decode(key, value)
 }

@@ -1,5 +1,5 @@
-//! Keeps rows served without a gap while segments are flushed, compacted and dropped. [`super`] describes the
-//! design.
+//! Keeps all data searchable without interruption while segments are flushed, compacted and dropped.
+//! [`super`] describes the design.
 
 use quorate_state::{Rows, Table, TableTag, feature};
 use quorate_types::limits::REPLACED_SEGMENTS_MAX;
@@ -22,7 +22,7 @@ const HANDOFFS: Table<(CollectionId, (QueryReplicaId, SegmentId)), Handoff> = Ta
 ///
 /// If both lists are empty, the segment was just flushed, and its shard leader still serves the rows.
 /// Otherwise a compaction created it, and the replaced segments are searched instead. All segments in
-/// `together` have the same row.
+/// `together` store the same handoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Handoff {
     /// The segments that enter service together, including this one, in ascending order.
@@ -38,8 +38,7 @@ impl Handoff {
     }
 }
 
-/// The work item for serving a segment.
-pub(crate) fn work_of(collection: CollectionId, replica: QueryReplicaId, segment: SegmentId) -> Work {
+pub(crate) fn segment_work(collection: CollectionId, replica: QueryReplicaId, segment: SegmentId) -> Work {
     Work::QuerySegment {
         collection,
         replica,
@@ -48,7 +47,7 @@ pub(crate) fn work_of(collection: CollectionId, replica: QueryReplicaId, segment
 }
 
 /// The work item for leading a shard.
-pub(crate) fn channel_of(collection: CollectionId, replica: QueryReplicaId, shard: u32) -> Work {
+pub(crate) fn channel_work(collection: CollectionId, replica: QueryReplicaId, shard: u32) -> Work {
     Work::QueryChannel {
         collection,
         replica,
@@ -72,21 +71,21 @@ fn weight(txn: &Txn<'_>, segment: &Segment) -> u64 {
 
 /// Creates the work item for serving a segment in a replica.
 pub(crate) fn serve(txn: &mut Txn<'_>, replica: QueryReplicaId, segment: &Segment) {
-    let work = work_of(segment.collection, replica, segment.id);
+    let work = segment_work(segment.collection, replica, segment.id);
     work::ensure(txn, work, weight(txn, segment), 0);
 }
 
-/// Stops serving a segment in a replica. Segments that were waiting to enter service with it do so now.
-/// Otherwise it could be loaded again in the meantime, and be searched together with the segments that it
-/// replaced.
-pub(crate) fn leave(
+/// Stops serving a segment in a replica. The other outputs of its compaction stop waiting and enter service
+/// now. Otherwise the segment could be loaded again during the wait, and be searched together with the
+/// segments that it replaced.
+pub(crate) fn stop_serving(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     replica: QueryReplicaId,
     segment: SegmentId,
 ) {
-    work::retire(txn, work_of(collection, replica, segment));
-    if let Some(handoff) = take(txn, collection, replica, segment) {
+    work::retire(txn, segment_work(collection, replica, segment));
+    if let Some(handoff) = remove_handoff(txn, collection, replica, segment) {
         retire_replaced(txn, collection, replica, &handoff.replaced);
     }
 }
@@ -115,12 +114,12 @@ fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
     }
 }
 
-/// Stops serving a dropped segment. The others that were waiting with it still enter service together.
+/// Stops serving a dropped segment. The other outputs of its compaction still enter service together.
 fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
     let (collection, id) = (segment.collection, segment.id);
     for replica in replicas(txn, collection) {
-        work::retire(txn, work_of(collection, replica, id));
-        if let Some(mut handoff) = take(txn, collection, replica, id) {
+        work::retire(txn, segment_work(collection, replica, id));
+        if let Some(mut handoff) = remove_handoff(txn, collection, replica, id) {
             handoff.together.retain(|other| *other != id);
             put(txn, collection, replica, &handoff);
         }
@@ -128,13 +127,13 @@ fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
 }
 
 /// Handles a purged segment, whose files may now be deleted. If it is still searched because its replacements
-/// were never loaded, that ends now.
+/// were never loaded, it stops being served now.
 fn on_purged(txn: &mut Txn<'_>, segment: &Segment) {
     let (collection, id) = (segment.collection, segment.id);
     for replica in replicas(txn, collection) {
-        if is_wanted(txn, work_of(collection, replica, id))
+        if is_wanted(txn, segment_work(collection, replica, id))
             && let Some(successor) = successor(txn, collection, replica, id)
-            && let Some(handoff) = take(txn, collection, replica, successor)
+            && let Some(handoff) = remove_handoff(txn, collection, replica, successor)
         {
             retire_replaced(txn, collection, replica, &handoff.replaced);
         }
@@ -178,7 +177,7 @@ fn on_compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
             // The partition is being released. If it is loaded again before that finishes, none of the inputs
             // may remain.
             for input in inputs {
-                leave(txn, load.collection, replica.id, input.id);
+                stop_serving(txn, load.collection, replica.id, input.id);
             }
         }
     }
@@ -194,12 +193,12 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
     for input in inputs.iter().map(|input| input.id) {
         let known = get(txn, collection, replica, input);
         if known.is_some_and(|known| known.waits())
-            && let Some(older) = take(txn, collection, replica, input)
+            && let Some(older) = remove_handoff(txn, collection, replica, input)
         {
             handoff.together.extend(older.together);
             handoff.replaced.extend(older.replaced);
         }
-        let work = work_of(collection, replica, input);
+        let work = segment_work(collection, replica, input);
         if let Some(at) = handoff.together.iter().position(|id| *id == input) {
             handoff.together.remove(at);
             work::retire(txn, work);
@@ -222,8 +221,8 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
     }
 }
 
-/// Handles a node's report that it has loaded a segment. If that was the last of its group, retires the
-/// replaced segments.
+/// Handles a node's report that it has loaded a segment. If all outputs of its compaction are now loaded,
+/// retires the replaced segments.
 pub(crate) fn on_loaded(txn: &mut Txn<'_>, work: Work) {
     let Work::QuerySegment {
         collection,
@@ -235,7 +234,7 @@ pub(crate) fn on_loaded(txn: &mut Txn<'_>, work: Work) {
     };
     let handoff = get(txn, collection, replica, segment);
     if let Some(handoff) = handoff.filter(|handoff| can_stop_waiting(txn, collection, replica, handoff)) {
-        take(txn, collection, replica, segment);
+        remove_handoff(txn, collection, replica, segment);
         retire_replaced(txn, collection, replica, &handoff.replaced);
     }
 }
@@ -247,7 +246,7 @@ pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment
         for replica in &load.replicas {
             work::bump_generation(
                 txn,
-                work_of(collection, replica.id, segment.id),
+                segment_work(collection, replica.id, segment.id),
                 weight(txn, &segment),
             );
         }
@@ -265,11 +264,11 @@ pub(crate) fn is_covered(
     let Some(handoff) = get(rows, collection, replica, segment.id) else {
         return false;
     };
-    let channel = channel_of(collection, replica, segment.shard);
+    let channel = channel_work(collection, replica, segment.shard);
     let has_leader = live.server(rows, channel).is_some();
     let mut is_served = |id: &SegmentId| {
-        let is_held = live.server(rows, work_of(collection, replica, *id)).is_some();
-        is_held || (has_leader && is_with_leader(rows, collection, replica, *id))
+        let is_held = live.server(rows, segment_work(collection, replica, *id)).is_some();
+        is_held || (has_leader && is_served_by_leader(rows, collection, replica, *id))
     };
     if handoff.waits() {
         handoff.replaced.iter().all(&mut is_served)
@@ -279,7 +278,7 @@ pub(crate) fn is_covered(
 }
 
 /// Whether the shard leader serves a segment's rows, because no node has loaded it since it was flushed.
-fn is_with_leader(
+fn is_served_by_leader(
     rows: &impl Rows,
     collection: CollectionId,
     replica: QueryReplicaId,
@@ -297,17 +296,17 @@ fn can_stop_waiting(
     handoff: &Handoff,
 ) -> bool {
     let mut live = LiveEpochs::default();
-    let mut is_held = |id: &SegmentId| live.server(txn, work_of(collection, replica, *id)).is_some();
+    let mut is_held = |id: &SegmentId| live.server(txn, segment_work(collection, replica, *id)).is_some();
     handoff.together.len().max(handoff.replaced.len()) > REPLACED_SEGMENTS_MAX
         || handoff.together.iter().all(&mut is_held)
         || !handoff
             .replaced
             .iter()
-            .any(|id| is_held(id) || is_with_leader(txn, collection, replica, *id))
+            .any(|id| is_held(id) || is_served_by_leader(txn, collection, replica, *id))
 }
 
-/// Removes and returns a handoff, deleting its row for every segment of its group.
-fn take(
+/// Removes and returns a handoff, deleting it for every segment in `together`.
+fn remove_handoff(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     replica: QueryReplicaId,
@@ -340,8 +339,8 @@ fn retire_replaced(
     replaced: &[SegmentId],
 ) {
     for id in replaced {
-        work::retire(txn, work_of(collection, replica, *id));
-        take(txn, collection, replica, *id);
+        work::retire(txn, segment_work(collection, replica, *id));
+        remove_handoff(txn, collection, replica, *id);
     }
 }
 
@@ -355,12 +354,11 @@ pub(crate) fn get(
     HANDOFFS.get(rows, (collection, (replica, segment)))
 }
 
-/// Decodes a row of the handoffs table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Handoff> {
     HANDOFFS.decode(key, value)
 }
 
-/// Whether other segments are searched in place of a row's segment; `None` if the row is not a handoff.
+/// Whether other segments are searched in place of a stored handoff's segment; `None` if it does not decode.
 pub(crate) fn waits(key: &[u8], value: &[u8]) -> Option<bool> {
     read(key, value).map(|handoff| handoff.waits())
 }
@@ -377,7 +375,7 @@ mod tests {
     #[test]
     fn segment_weight_counts_rows_and_bytes() {
         let cases = [
-            ("nothing in it", feature::SEGMENT_SIZES, 0, 0, 0),
+            ("empty segment", feature::SEGMENT_SIZES, 0, 0, 0),
             ("128 floats", feature::SEGMENT_SIZES, 1_000, 512_000, 2_000),
             ("small rows", feature::SEGMENT_SIZES, 1_000, 8_000, 1_015),
             ("huge", feature::SEGMENT_SIZES, u64::MAX, u64::MAX, u64::MAX),

@@ -63,7 +63,6 @@ pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator
         .map(|(_, load)| load)
 }
 
-/// Decodes a row of the loads table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Load> {
     LOADS.decode(key, value)
 }

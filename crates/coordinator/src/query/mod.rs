@@ -7,7 +7,7 @@
 //!
 //! Rows stay served while segments change. The shard leader, which received the rows of a flushed segment,
 //! serves them until a node has loaded it. In each replica, the inputs of a compaction are served until all
-//! its outputs are loaded, and are then swapped in one entry. A [`Handoff`] records this wait, and is
+//! its outputs are loaded, and are then swapped in one log entry. A [`Handoff`] records this wait, and is
 //! checked when a node reports that it has loaded a segment. With more than
 //! [`REPLACED_SEGMENTS_MAX`](quorate_types::limits::REPLACED_SEGMENTS_MAX) segments, the swap does not wait.
 //! Shard leaders are sent the resulting [`SegmentLocation`] of each segment.

@@ -27,13 +27,13 @@ impl LoadedPartitions {
 
     /// Loads a partition, or releases it.
     pub(crate) fn set(&mut self, partition: PartitionId, loaded: bool) {
-        let (ids, named) = match self {
+        let (ids, should_list) = match self {
             Self::AllBut(ids) => (ids, !loaded),
             Self::Only(ids) => (ids, loaded),
         };
         match ids.binary_search(&partition) {
-            Ok(at) if !named => drop(ids.remove(at)),
-            Err(at) if named => ids.insert(at, partition),
+            Ok(at) if !should_list => drop(ids.remove(at)),
+            Err(at) if should_list => ids.insert(at, partition),
             _ => {}
         }
     }
@@ -63,31 +63,31 @@ mod tests {
         // The collection has partitions 1, 2 and 3.
         let cases: Vec<(&str, LoadedPartitions, Vec<(u64, bool)>, [bool; 4])> = vec![
             (
-                "all, and the next one",
+                "all partitions, including a future partition",
                 LoadedPartitions::AllBut(vec![]),
                 vec![],
                 [true, true, true, true],
             ),
             (
-                "all but one",
+                "one partition released",
                 LoadedPartitions::AllBut(vec![]),
                 vec![(2, false), (2, false)],
                 [true, false, true, true],
             ),
             (
-                "loaded again",
+                "a released partition is loaded again",
                 LoadedPartitions::AllBut(vec![]),
                 vec![(3, false), (2, false), (2, true)],
                 [true, true, false, true],
             ),
             (
-                "two alone",
+                "only two partitions loaded",
                 LoadedPartitions::Only(vec![id(2)]),
                 vec![(1, true), (1, true)],
                 [true, true, false, false],
             ),
             (
-                "none",
+                "the last partition released",
                 LoadedPartitions::Only(vec![id(2)]),
                 vec![(2, false), (3, false)],
                 [false; 4],

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_state::{Page, PageRequest, Rows};
 
-use super::handoff::{channel_of, is_covered, work_of};
+use super::handoff::{channel_work, is_covered, segment_work};
 use super::load::Load;
 use crate::catalog::collection;
 use crate::data::{self, segment};
@@ -114,13 +114,13 @@ fn shards(rows: &impl Rows, load: &Load) -> u32 {
 /// Above this number of segments, one scan of all assignments replaces a lookup for each segment.
 const BULK_LOOKUP_SEGMENTS: u64 = 1_000;
 
-/// O(segments of the collection).
+/// Computes the progress of a load, in O(segments of the collection).
 pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
     let mut live = LiveEpochs::default();
     let mut progress = LoadProgress::default();
     for shard in 0..shards(rows, load) {
         for replica in &load.replicas {
-            let server = live.server(rows, channel_of(load.collection, replica.id, shard));
+            let server = live.server(rows, channel_work(load.collection, replica.id, shard));
             progress.shards.count(server.is_some());
         }
     }
@@ -128,7 +128,7 @@ pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
     let is_large =
         data::read::size(rows, collection, None).is_ok_and(|size| size.segments > BULK_LOOKUP_SEGMENTS);
     let held = is_large.then(|| work::held_segments(rows, collection));
-    // Count segments and not work items, because a background job may still be creating those.
+    // Count segments and not work items, because a background job may still be creating the work items.
     let wanted = segment::flushed_summaries(rows, collection, SegmentId(0))
         .filter(|segment| load.partitions.has(segment.partition));
     for segment in wanted {
@@ -137,7 +137,7 @@ pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
             let is_served = match &held {
                 Some(held) => held.binary_search(&(replica.id, segment.id)).is_ok(),
                 None => {
-                    let work = work_of(collection, replica.id, segment.id);
+                    let work = segment_work(collection, replica.id, segment.id);
                     live.server(rows, work).is_some()
                 }
             };
@@ -153,7 +153,7 @@ pub(crate) fn leaders(rows: &impl Rows, load: &Load) -> Vec<ShardLeader> {
     let mut leaders = Vec::new();
     for shard in 0..shards(rows, load) {
         for replica in &load.replicas {
-            let worker = live.server(rows, channel_of(load.collection, replica.id, shard));
+            let worker = live.server(rows, channel_work(load.collection, replica.id, shard));
             let node = worker.and_then(|worker| work::worker::session(rows, worker));
             leaders.extend(node.map(|node| ShardLeader {
                 shard,
@@ -183,7 +183,7 @@ pub(crate) fn segments(
     let mut live = LiveEpochs::default();
     work::segments_page(rows, collection, replica, page, |work, work_state| {
         let server = live.server(rows, work);
-        let id = SegmentId(work.parts().2);
+        let id = SegmentId(work.parts().2); // The last part of the work item's key is its segment id.
         ServedSegment {
             segment: id,
             rows: segment::rows_of(rows, collection, id),

@@ -92,32 +92,32 @@ fn collections_and_partitions_are_loaded_and_released() {
     };
     check(vec![
         (
-            "in one replica",
+            "one replica by default",
             books(),
             load(0),
             "Query(Loaded { replicas: 1 })",
         ),
-        ("in three", books(), load(3), "Query(Loaded { replicas: 3 })"),
+        ("3 replicas", books(), load(3), "Query(Loaded { replicas: 3 })"),
         (
-            "as it is",
+            "0 keeps the replica count",
             [books(), vec![load(3)]].concat(),
             load(0),
             "Query(Loaded { replicas: 3 })",
         ),
         (
-            "in fewer",
+            "fewer replicas",
             [books(), vec![load(3)]].concat(),
             load(1),
             "Query(Loaded { replicas: 1 })",
         ),
         (
-            "one for each group",
+            "one replica for each group",
             books(),
             many(0, 2),
             "Query(Loaded { replicas: 2 })",
         ),
         (
-            "too many",
+            "too many replicas",
             books(),
             load(17),
             "the parameter replicas must be from 0 to 16",
@@ -147,7 +147,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "Query(Loaded { replicas: 1 })",
         ),
         (
-            "nothing",
+            "loading a missing collection",
             vec![],
             load(0),
             "there is no collection \"books\" in database \"default\"",
@@ -159,7 +159,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "Query(Loaded { replicas: 1 })",
         ),
         (
-            "no partition",
+            "loading a missing partition",
             books(),
             load_partition("q"),
             "there is no partition \"q\" in collection \"books\"",
@@ -195,13 +195,13 @@ fn collections_and_partitions_are_loaded_and_released() {
             "Query(Released { existed: false })",
         ),
         (
-            "no partition released",
+            "releasing a missing partition",
             loaded(vec![]),
             release(&["q"]),
             "there is no partition \"q\" in collection \"books\"",
         ),
         (
-            "nothing released",
+            "releasing a missing collection",
             vec![],
             release(&[]),
             "there is no collection \"books\" in database \"default\"",
@@ -215,9 +215,9 @@ fn resource_groups_are_created_and_dropped_when_empty() {
     let with = |more: Vec<Command>| [group(), more].concat();
     let long = "g".repeat(256);
     let not_empty = "the resource group \"g\" still has nodes or replicas; transfer them first";
-    let load_there = || load_with(|load| load.resource_groups = vec!["g".into()]);
+    let load_in_group = || load_with(|load| load.resource_groups = vec!["g".into()]);
     check(vec![
-        ("a name", vec![], create_group("g"), "Query(ResourceGroupCreated)"),
+        ("new group", vec![], create_group("g"), "Query(ResourceGroupCreated)"),
         (
             "a name that is taken",
             group(),
@@ -225,7 +225,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "resource group \"g\" already exists",
         ),
         (
-            "the default one",
+            "creating the default group",
             vec![],
             create_group(DEFAULT_RESOURCE_GROUP),
             "resource group \"__default_resource_group\" already exists",
@@ -237,7 +237,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "the resource group name \"\" is empty",
         ),
         (
-            "a long one",
+            "a name that is too long",
             vec![],
             create_group(&long),
             &format!(
@@ -252,44 +252,44 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "Query(ResourceGroupDropped { existed: true })",
         ),
         (
-            "not there",
+            "dropping a missing group",
             group(),
             drop_group("h"),
             "Query(ResourceGroupDropped { existed: false })",
         ),
         (
-            "the default one stays",
+            "dropping the default group",
             group(),
             drop_group(""),
             "the default resource group cannot be dropped",
         ),
         (
-            "with a node that declares it",
+            "dropping a group that a node declares",
             with(vec![open_in("q", "g")]),
             drop_group("g"),
             not_empty,
         ),
         (
-            "with a transferred node",
+            "dropping a group with a transferred node",
             with(vec![open_session("q"), transfer_node("q", "g")]),
             drop_group("g"),
             not_empty,
         ),
         (
-            "with a replica",
-            with(vec![create("books"), load_there()]),
+            "dropping a group with a replica",
+            with(vec![create("books"), load_in_group()]),
             drop_group("g"),
             not_empty,
         ),
         (
-            "after its replica left",
-            with(vec![create("books"), load_there(), transfer_replicas("g", "", 1)]),
+            "dropping a group after its replica left",
+            with(vec![create("books"), load_in_group(), transfer_replicas("g", "", 1)]),
             drop_group("g"),
             "Query(ResourceGroupDropped { existed: true })",
         ),
         (
-            "after its collection was dropped",
-            with(vec![create("books"), load_there(), drop_named("books")]),
+            "dropping a group after its collection was dropped",
+            with(vec![create("books"), load_in_group(), drop_named("books")]),
             drop_group("g"),
             "Query(ResourceGroupDropped { existed: true })",
         ),
@@ -300,7 +300,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "there is no query node \"q\" with a live session",
         ),
         (
-            "a node to nowhere",
+            "transferring a node to a missing group",
             with(vec![open_session("q")]),
             transfer_node("q", "h"),
             "there is no resource group \"h\"",
@@ -318,7 +318,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "the parameter replicas must be from 1 to 16",
         ),
         (
-            "replicas of what is not loaded",
+            "transferring replicas of an unloaded collection",
             with(vec![create("books")]),
             transfer_replicas("", "g", 1),
             "the collection \"books\" is not loaded; load it first",
@@ -344,7 +344,7 @@ fn number_of_resource_groups_is_limited() {
     log.change(|txn| {
         for number in 1..quorate_types::limits::RESOURCE_GROUPS_MAX {
             let name = format!("g{number}");
-            execute_query(txn, &QueryCommand::CreateResourceGroup { name }).expect("one more");
+            execute_query(txn, &QueryCommand::CreateResourceGroup { name }).expect("below the limit");
         }
     });
     assert_eq!(

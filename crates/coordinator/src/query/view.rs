@@ -2,12 +2,13 @@
 //!
 //! In every state, the segments that have a [`SegmentLocation`] contain each row of a loaded partition
 //! exactly once. So a search of all these locations misses no row and counts none twice. Views are not
-//! stored: a location is derived from the segment, its assignment and its handoff. [`crate::WorkerUpdate`]
+//! stored: a location is derived from the segment, its assignment and its handoff (where its rows are served
+//! until it is loaded). [`crate::WorkerUpdate`]
 //! decides which leaders are notified.
 
 use quorate_state::Rows;
 
-use super::handoff::{self, work_of};
+use super::handoff::{self, segment_work};
 use super::load;
 use crate::catalog::partition;
 use crate::data;
@@ -24,7 +25,7 @@ pub struct ShardSegment {
     pub segment: SegmentId,
     /// The partition of its rows.
     pub partition: PartitionId,
-    /// The number of rows; 0 while the segment is open.
+    /// The number of rows; 0 while the segment is open, which means not yet flushed.
     pub rows: u64,
     /// Where it is searched.
     pub location: SegmentLocation,
@@ -48,9 +49,9 @@ fn location(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment) -> Opt
     if segment.state.is_open() {
         return Some(SegmentLocation::Growing);
     }
-    let work = work_of(segment.collection, replica, segment.id);
+    let work = segment_work(segment.collection, replica, segment.id);
     let Some(work_state) = work::work_state(rows, work).filter(|work_state| !work_state.retired) else {
-        // A load creates its assignments in steps, and the shard can have a leader before the last one.
+        // A load creates its assignments in steps, and the shard can have a leader before the last step.
         // Leaving the remaining segments out would make its searches look complete.
         return is_to_be_loaded(rows, replica, segment).then_some(SegmentLocation::Unavailable);
     };
@@ -142,5 +143,5 @@ pub(crate) fn shard_of(
     id: SegmentId,
 ) -> Option<Work> {
     let segment = segment::get(rows, collection, id)?;
-    Some(handoff::channel_of(collection, replica, segment.shard))
+    Some(handoff::channel_work(collection, replica, segment.shard))
 }

@@ -175,7 +175,7 @@ pub enum CoordinatorRejection {
     SegmentExists { segment: SegmentId },
     #[error("segment {segment} has {BINLOGS_PER_SEGMENT_MAX} binlogs, which is the limit; compact it first")]
     SegmentBinlogLimit { segment: SegmentId },
-    /// `name` is that of a field or of a parameter.
+    /// `name` is a field name or a parameter name.
     #[error("the index is not valid, {name:?}: {rule}")]
     InvalidIndex { name: String, rule: IndexRule },
     #[error("there is no index {name:?} in collection {collection:?}")]
@@ -201,6 +201,7 @@ impl CoordinatorRejection {
         InvalidParameter::new(parameter, rule).into()
     }
 
+    /// Rejects a malformed parameter.
     pub(crate) fn shape(parameter: impl AsRef<str>, rule: ShapeRule) -> Self {
         Self::parameter(parameter, ParameterRule::Shape(rule))
     }

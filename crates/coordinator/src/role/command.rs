@@ -13,11 +13,11 @@ stored_messages! {
         name: String,
         priority: u32,
         ttl_ms: u64,
-        /// `None` if it never preempts.
+        /// How long the candidate waits before it preempts a lower-priority holder; `None` for never.
         preempt_after_ms: Option<u64>,
         eligible: bool,
         sequence: u64,
-        /// The candidate has stopped acting under this token.
+        /// The fencing token of a grant that the candidate has given up, or 0.
         released: u64,
         /// The candidate has stopped, and withdraws.
         resign: bool,
@@ -30,7 +30,7 @@ stored_messages! {
     TransferRole { role: String, token: u64, to: String, revoke: bool }
     /// Expires a candidate, unless it has sent a heartbeat after `sequence`.
     ExpireRoleCandidate { role: String, candidate: Bytes, sequence: u64 }
-    /// A role's grant after a command. `token` is 0 while it is vacant, and `holds` is about the sender.
+    /// A role's status after a command. `token` is 0 if it is vacant. `holds` is whether the sender holds it.
     #[derive(Copy)]
     RoleStatus { token: u64, holds: bool, stop_requested: bool, revoked: bool }
 }

@@ -1,8 +1,8 @@
 //! Role elections: at most one of a role's candidates holds it. `docs/safety.md` has the argument.
 //!
-//! A grant ends only when its holder releases it, or when the leader expires the holder by its monotonic
-//! clock. Log time decides only which candidate comes next and when to preempt, so a wrong wall clock cannot
-//! cause two holders.
+//! A grant (one candidate's tenure, identified by a fencing token) ends only when its holder releases it, or
+//! when the leader expires the holder by its monotonic clock. Log time decides only which candidate comes
+//! next and when to preempt, so a wrong wall clock cannot cause two holders.
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +22,7 @@ use crate::txn::Txn;
 /// How long a vacant role is reserved for each higher-ranked candidate. A dead standby delays the grant by
 /// this much.
 const RESERVATION_MS: u64 = 500;
-/// Tokens follow log time up to here, so that they stay exact in JSON and cannot overflow.
+/// Fencing tokens follow log time up to this value, so that they stay exact in JSON and cannot overflow.
 const TOKEN_TIME_MAX: u64 = 1 << 52;
 
 /// How long after a heartbeat its sender may be expired. The extra tenth allows for clocks that run at
@@ -42,7 +42,7 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
     role.holder
         .take_if(|holder| holder.candidate == *id && holder.token == heartbeat.released);
     if role.grant_of(id).is_some() && !counters.cluster.is_empty() && counters.cluster != heartbeat.cluster {
-        // The grant comes from a backup, and may have had successors since.
+        // The grant was restored from a backup, and the role may have changed hands since. Revoke it.
         role.request_stop(Bytes::new(), true);
     }
     let is_revoked = role.grant_of(id).is_some_and(|holder| holder.revoked);
@@ -59,7 +59,7 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
             }
         }
     } else {
-        // No grant yet: this may be a delayed heartbeat of a candidate that has resigned or died.
+        // Only register the sender: this may be a delayed heartbeat of a candidate that has resigned or died.
         check_limits(txn, &role)?;
         let mut candidate = RoleCandidate::default();
         update(&mut candidate, heartbeat, now_ms);
@@ -158,14 +158,14 @@ fn acquire(role: &mut ElectedRole, counters: &mut RoleCounters, id: &Bytes, now_
     role.successor = Bytes::new();
 }
 
-/// Asks a holder of lower priority to stop, once the sender's hold time has passed.
+/// Asks a holder of lower priority to stop, once the sender has waited for its `preempt_after_ms`.
 fn preempt(role: &mut ElectedRole, heartbeat: &RoleHeartbeat, now_ms: u64) {
     let is_due = || {
-        let (holder, hold_ms) = (role.holder.as_ref()?, heartbeat.preempt_after_ms?);
+        let (holder, delay_ms) = (role.holder.as_ref()?, heartbeat.preempt_after_ms?);
         let eligible_since_ms = role.candidate(&heartbeat.candidate)?.eligible_since_ms?;
         let waited_ms = now_ms.saturating_sub(eligible_since_ms.max(holder.since_ms));
         let outranks = heartbeat.priority > role.holding_candidate()?.priority;
-        Some(outranks && waited_ms >= hold_ms && !holder.stop_requested)
+        Some(outranks && waited_ms >= delay_ms && !holder.stop_requested)
     };
     if is_due() == Some(true) {
         let best = role.standbys().first().map(|best| best.id.clone());
@@ -211,8 +211,8 @@ fn validate(heartbeat: &RoleHeartbeat) -> Result<(), Rejection> {
             return Err(Rejection::shape(parameter, ShapeRule::RoleCharacters));
         }
     }
-    let hold_ms = heartbeat.preempt_after_ms.unwrap_or(0);
+    let delay_ms = heartbeat.preempt_after_ms.unwrap_or(0);
     check_range("ttl_ms", heartbeat.ttl_ms, ROLE_TTL_MS_MIN, ROLE_TTL_MS_MAX)?;
-    check_range("preempt_after_ms", hold_ms, 0, ROLE_PREEMPT_AFTER_MS_MAX)?;
+    check_range("preempt_after_ms", delay_ms, 0, ROLE_PREEMPT_AFTER_MS_MAX)?;
     Ok(())
 }

@@ -35,14 +35,14 @@ stored_messages! {
         name: String,
         priority: u32,
         ttl_ms: u64,
-        /// `None` if it never preempts.
+        /// How long the candidate waits before it preempts a lower-priority holder; `None` for never.
         preempt_after_ms: Option<u64>,
-        /// `None` while it is not eligible.
+        /// When the candidate became eligible; `None` while it is not.
         eligible_since_ms: Option<u64>,
         /// The sequence number of its latest accepted heartbeat.
         sequence: u64,
     }
-    /// The grant of a role. Heartbeats no longer renew one that is `revoked`.
+    /// The grant of a role. Heartbeats do not renew a `revoked` grant.
     RoleHolder { candidate: Bytes, token: u64, since_ms: u64, stop_requested: bool, revoked: bool }
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct RoleCounters {
     pub(crate) last_token: u64,
     /// Rises whenever any role's holder changes or is asked to stop.
     pub(crate) holder_changes: u64,
-    /// The last cluster that ran long enough to outlast every grant of an earlier one; empty for none.
+    /// The id of the last cluster that has run until all grants from before a restore expired; may be empty.
     pub(crate) cluster: Bytes,
 }
 

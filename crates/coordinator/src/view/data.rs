@@ -4,7 +4,7 @@ use quorate_state::{Page, PageRequest};
 use quorate_types::LogTime;
 
 use crate::data;
-use crate::data::derived::DataSize;
+use crate::data::segment_tables::DataSize;
 use crate::data::read::{Channel, SegmentFilter};
 use crate::data::segment::{self, Segment};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
@@ -53,8 +53,8 @@ impl CoordinatorState {
         data::read::channel(&self.metadata.rows, collection, shard)
     }
 
-    /// The unflushed segments of a channel, in id order. A data node that takes over the channel continues
-    /// with these.
+    /// The unflushed segments of a channel, in id order. A data node that takes over the channel resumes
+    /// these segments.
     pub fn open_segments(
         &self,
         collection: CollectionId,
@@ -73,7 +73,7 @@ impl CoordinatorState {
     }
 
     /// The segments that should be sealed at `now`, for [`DataCommand::SealSegments`](crate::DataCommand).
-    /// Scans all growing segments, so do not call it for every entry.
+    /// Scans all growing segments, so do not call it for every log entry.
     pub fn segments_to_seal(
         &self,
         now: LogTime,

@@ -38,7 +38,10 @@ impl CoordinatorState {
     }
 
     /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
-    /// image. Fails if `from` is below the floor.
+    /// state.
+    ///
+    /// # Errors
+    /// [`Compacted`], with the oldest retained revision, if `from` is older than that.
     pub fn history(&self, from: Revision) -> Result<HistoryIter, Compacted> {
         self.metadata.rows.history().since(from)
     }
@@ -49,7 +52,7 @@ impl CoordinatorState {
     }
 
     /// The current resources of a kind in key order, each with the revision of its last change. The iterator
-    /// does not borrow the image.
+    /// does not borrow the state.
     pub fn resources(&self, kind: ResourceKind) -> impl Iterator<Item = (Revision, Resource)> + Send + use<> {
         let meta = &self.metadata.rows;
         let rows: Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send> = match kind {

@@ -28,7 +28,7 @@ impl CoordinatorState {
         work::of_collection(&self.metadata.rows, kind, collection)
     }
 
-    /// Like [`Self::work_items`], for one scope of [`Work::parts`]: a query replica, or a segment that is
+    /// Like [`Self::work_items`], for one `scope`: the id of a query replica, or of a segment that is
     /// being indexed.
     pub fn work_items_of_scope(
         &self,
@@ -43,7 +43,7 @@ impl CoordinatorState {
     /// may be assigned.
     pub fn unassigned_work(&self, kind: WorkKind) -> impl Iterator<Item = (LogTime, Work)> + use<'_> {
         self.unassigned_work_after(kind, None)
-            .map(|free| (free.free_at, free.work))
+            .map(|item| (item.free_at, item.work))
     }
 
     /// Like [`Self::unassigned_work`], with priorities, and starting after `after`, which need not be

@@ -2,8 +2,9 @@
 //!
 //! Every change to what a worker should do produces an update for it, but its own confirmation of an
 //! assignment does not. A current or upcoming shard leader gets an update for each segment whose
-//! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives the full view
-//! once, and then these updates, knows the view at every revision.
+//! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives its shard's full
+//! view
+//! (the location of every segment) once, and then these updates, knows the view at every revision.
 
 use quorate_state::{Change, FixedKey, Row, TableTag};
 use quorate_types::Epoch;
@@ -25,13 +26,15 @@ pub enum WorkerUpdate {
     Work(Work),
     /// In a shard that the worker leads, a segment may be searched elsewhere now.
     Segment(Work, SegmentId),
-    /// A node that serves segments of such a shard has restarted, perhaps at another address.
+    /// In a shard that the worker leads, a node that serves segments has restarted, perhaps at another
+    /// address.
     Node(Work, WorkerId),
 }
 
 impl CoordinatorState {
-    /// The workers that a change affects, each with its update. The image must include the change, and may
-    /// include later ones, because a worker that became a shard leader since then gets the full view anyway.
+    /// The workers that a change affects, each with its update. This state must include the change, and may
+    /// include later changes, because a worker that became a shard leader since then gets the full view
+    /// anyway.
     pub fn worker_updates(&self, change: &Change) -> Vec<(WorkerId, WorkerUpdate)> {
         let mut updates = Vec::new();
         self.collect_updates(change, &mut updates);
@@ -100,8 +103,8 @@ impl CoordinatorState {
                 let ((collection, segment), _) = <(CollectionId, SegmentId)>::read(&change.key[1..])?;
                 self.notify_in_all_replicas(collection, segment, updates);
             }
-            // A view lists a segment before the load has created its assignment, so no other row need change
-            // with it.
+            // A view lists a segment before the load has created its assignment, so dropping the segment may
+            // change only this row.
             TableTag::DroppedSegment if change.after.is_some() => {
                 let ((_, (collection, segment)), _) =
                     <(u64, (CollectionId, SegmentId))>::read(&change.key[1..])?;
@@ -223,8 +226,8 @@ mod tests {
         let image = log.image();
         let worker = image.workers().next().expect("a worker").id;
         let session = image.session(LeaseId(worker.0)).expect("its session");
-        let mut free = image.unassigned_work(WorkKind::DataChannel);
-        let (_, work) = free.next().expect("a channel");
+        let mut unassigned = image.unassigned_work(WorkKind::DataChannel);
+        let (_, work) = unassigned.next().expect("a channel");
         let report = |status| {
             Command::Work(WorkCommand::Report {
                 session: session.id,
@@ -238,12 +241,12 @@ mod tests {
             to: worker,
         };
         let draining = true;
-        let about = (worker, WorkerUpdate::Work(work));
+        let work_update = (worker, WorkerUpdate::Work(work));
         let steps = [
             (
-                "given",
+                "assigned",
                 Command::Work(WorkCommand::Assign { moves: vec![planned] }),
-                vec![about],
+                vec![work_update],
             ),
             ("held", report(WorkStatus::Held { generation: 0 }), vec![]),
             (
@@ -251,15 +254,15 @@ mod tests {
                 Command::Work(WorkCommand::Drain { worker, draining }),
                 vec![(worker, WorkerUpdate::Worker)],
             ),
-            ("to be released", drop_named("c"), vec![about]),
-            ("released", report(WorkStatus::Released), vec![about]),
+            ("to be released", drop_named("c"), vec![work_update]),
+            ("released", report(WorkStatus::Released), vec![work_update]),
         ];
         for (name, command, want) in steps {
             let from = log.image().revision().next();
             log.apply(&command)
                 .unwrap_or_else(|rejection| panic!("{name}: {rejection}"));
             let image = log.image();
-            let sets: Vec<_> = image.history(from).expect("it is kept").collect();
+            let sets: Vec<_> = image.history(from).expect("the history is retained").collect();
             let changes = sets.iter().flat_map(|set| &set.changes);
             let updates: Vec<_> = changes.flat_map(|change| image.worker_updates(change)).collect();
             assert_eq!(updates, want, "{name}");

@@ -1,4 +1,5 @@
-//! Audits the assignment tables, by recomputing from the work items every row that [`super::update`] derives.
+//! Audits the assignment tables, by recomputing from the work items the assignments, the workers' loads and
+//! the queue of unassigned items.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,11 @@ use super::state::WorkState;
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
 
-/// The rows collected for the assignment audit.
 #[derive(Default)]
 pub(crate) struct WorkAudit {
     work_items: Vec<(Work, WorkState)>,
     assignments: BTreeMap<(WorkerId, Work), Assignment>,
-    free: Vec<Vec<u8>>,
+    unassigned: Vec<Vec<u8>>,
     workers: BTreeMap<WorkerId, WorkerState>,
 }
 
@@ -34,7 +34,7 @@ impl WorkAudit {
             }
             TableTag::UnassignedWork => {
                 UNASSIGNED.decode(key, value)?;
-                self.free.push(key.to_vec());
+                self.unassigned.push(key.to_vec());
             }
             TableTag::Worker => {
                 let worker = worker::read(key, value)?;
@@ -51,7 +51,7 @@ impl WorkAudit {
     pub(crate) fn check(&mut self, sessions: &[(WorkerId, LeaseId)]) -> Result<(), Inconsistency> {
         let object = |what, id: u64| Err(Inconsistency::Object { what, id });
         let mut loads: BTreeMap<(WorkerId, WorkKind), (u64, u64)> = BTreeMap::new();
-        let mut free = Vec::new();
+        let mut unassigned = Vec::new();
         for (work, work_state) in &self.work_items {
             let kind = work.kind();
             for (worker, release) in work_state.assigned(kind.is_exclusive()) {
@@ -65,18 +65,18 @@ impl WorkAudit {
                 *load = (load.0 + 1, load.1.saturating_add(work_state.weight));
             }
             if work_state.is_free() {
-                free.push(UNASSIGNED.key(queue_key(*work, work_state)));
+                unassigned.push(UNASSIGNED.key(queue_key(*work, work_state)));
             }
             if work_state.can_be_deleted() {
-                return object("a work without a purpose in collection", work.collection().0);
+                return object("an undeleted obsolete work item of collection", work.collection().0);
             }
         }
         if let Some(((worker, _), _)) = self.assignments.first_key_value() {
             return object("an assignment of worker", worker.0);
         }
-        free.sort_unstable();
-        if free != self.free {
-            return object("the list of unassigned work", free.len() as u64);
+        unassigned.sort_unstable();
+        if unassigned != self.unassigned {
+            return object("the list of unassigned work", unassigned.len() as u64);
         }
         for (id, worker) in &self.workers {
             let load = |kind: &WorkKind| {
@@ -102,7 +102,7 @@ impl WorkAudit {
             .filter_map(|worker| Some((worker.id, worker.session?)))
             .collect();
         if live != known {
-            return object("a session among workers", known.len() as u64);
+            return object("the sessions of workers; worker count", known.len() as u64);
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The commands on assignments, their results, and the stored form of both.
+//! The commands on assignments, their results, and the stored form of both. The stored format keeps older
+//! names: `Said` is a reported status, and a `Chore` is a background job.
 
 use quorate_format::v1;
 use quorate_format::v1::work_command::Command as StoredCommand;
@@ -96,7 +97,7 @@ pub enum WorkReply {
     /// The numbers of moves that were applied and rejected.
     #[allow(missing_docs)]
     Assigned { done: u32, rejected: u32 },
-    /// The indexes of the reports that were out of date and ignored.
+    /// The positions, in the command, of the reports that were out of date and ignored.
     #[allow(missing_docs)]
     Reported { stale: Vec<u32> },
     /// The number of assignments reclaimed, and whether more remain.

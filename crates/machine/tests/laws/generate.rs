@@ -1,4 +1,4 @@
-//! Generates random logs.
+//! Generates random logs of state machine commands, for property tests.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -54,7 +54,6 @@ pub(crate) fn log() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
-/// One random entry.
 pub(crate) fn step() -> impl Strategy<Value = Step> {
     // Sometimes the timestamp is late enough for segment reservations to expire.
     let stamp = prop_oneof![9 => 0u64..50, 1 => 0u64..9_000];
@@ -65,6 +64,7 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
     })
 }
 
+/// A request id. Its `floor` is the lowest sequence number whose result the client still awaits.
 fn request() -> impl Strategy<Value = RequestId> {
     (1u128..4, 0u64..12, 0u64..6).prop_map(|(client, sequence, floor)| RequestId {
         client: ClientId(client),
@@ -114,7 +114,7 @@ fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         2 => database_command(),
         9 => collection_command(),
-        8 => part_command(),
+        8 => partition_or_alias_command(),
         3 => session_command(),
         2 => client_command(),
         5 => kv_command(),
@@ -189,10 +189,10 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
         prop::collection::vec((segment_id(), 0u32..3), 1..3),
         prop::collection::vec(output, 0..2),
     );
-    let some = |count| prop::collection::vec(segment_id(), 0..count);
+    let segment_ids = |count| prop::collection::vec(segment_id(), 0..count);
     prop_oneof![
         8 => prop::collection::vec(wanted, 1..60).prop_map(|wanted| DataCommand::AssignSegment { wanted }),
-        2 => (collection_id(), some(2)).prop_map(|(collection, segments)| DataCommand::Flush { collection, segments }),
+        2 => (collection_id(), segment_ids(2)).prop_map(|(collection, segments)| DataCommand::Flush { collection, segments }),
         1 => Just(DataCommand::FlushAll),
         1 => prop::collection::vec((collection_id(), segment_id()), 0..9)
             .prop_map(|segments| DataCommand::SealSegments { segments }),
@@ -205,25 +205,25 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
         2 => compaction.prop_map(|(collection, inputs, outputs)| {
             DataCommand::CompleteCompaction(CompleteCompaction { collection, inputs, outputs })
         }),
-        2 => (collection_id(), some(2))
+        2 => (collection_id(), segment_ids(2))
             .prop_map(|(collection, segments)| DataCommand::DropSegments { collection, segments }),
         1 => Just(DataCommand::PurgeSegments),
     ]
 }
 
 fn work() -> impl Strategy<Value = Work> {
-    (1u64..12, 0u32..3, 0u64..16, 4u64..24).prop_map(|(collection, shard, after, index)| {
+    (1u64..12, 0u32..3, 0u64..16, 4u64..24).prop_map(|(collection, shard, choice, index)| {
         let collection = CollectionId(collection);
-        match after {
+        match choice {
             0..6 => Work::DataChannel { collection, shard },
             6..12 => Work::QueryChannel {
                 collection,
-                replica: QueryReplicaId(collection.0 + after),
+                replica: QueryReplicaId(collection.0 + choice),
                 shard,
             },
-            after => Work::IndexTask {
+            choice => Work::IndexTask {
                 collection,
-                segment: SegmentId(after - 8),
+                segment: SegmentId(choice - 8),
                 index: IndexId(index),
             },
         }
@@ -247,8 +247,8 @@ fn work_command() -> impl Strategy<Value = WorkCommand> {
     ];
     let report = (work(), status).prop_map(|(work, status)| WorkReport { work, status });
     let job = prop::sample::select(JobKind::ALL);
-    let about = prop_oneof![Just((0, 0)), (2u64..12, Just(0)), (2u64..12, 3u64..24)];
-    let job = (job, about).prop_map(|(kind, (collection, part))| Job {
+    let target = prop_oneof![Just((0, 0)), (2u64..12, Just(0)), (2u64..12, 3u64..24)];
+    let job = (job, target).prop_map(|(kind, (collection, part))| Job {
         kind,
         collection: CollectionId(collection),
         part,
@@ -376,7 +376,7 @@ fn collection_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn part_command() -> impl Strategy<Value = Command> {
+fn partition_or_alias_command() -> impl Strategy<Value = Command> {
     let partition = || prop::sample::select(vec!["p", "q", "_default", "_default_0"]).prop_map_into();
     prop_oneof![
         (database(), name(), partition()).prop_map(|(database, collection, name)| {

@@ -1,5 +1,5 @@
-//! Tests of transactions with large results: the cached result is bounded, the rest can be rebuilt, and every
-//! state can be written to a snapshot.
+//! Tests of transactions with large results: the cached result is bounded, the key-value pairs that it omits
+//! can be rebuilt (`Image::complete`), and every state can be written to a snapshot.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -13,13 +13,14 @@ use quorate_types::{ClientId, Index};
 use super::generate_kv::{kv_command, kv_lease_command};
 use super::{config, records, restore};
 
-/// The last level that caches whole results.
+/// The last feature level that caches whole results.
 const WHOLE_RESULTS: u32 = 7;
 /// An upper bound on a cached result, including the counts and revisions of its operations.
 const CACHED_BYTES_MAX: usize = 70_000;
 const CLIENT: ClientId = ClientId(1);
 
-/// A machine with one client that acknowledges nothing, so that every result stays cached.
+/// A machine with one client that acknowledges no result (its `floor` stays at 1), so that every result stays
+/// cached.
 struct Session {
     machine: Machine,
     entries: u64,
@@ -119,12 +120,12 @@ fn a_cached_result_that_is_larger_than_a_record_is_written_in_parts() {
     for lost in [last_part - 1, last_part] {
         let mut records = whole.clone();
         records.remove(lost);
-        assert!(restore(records).is_err(), "without record {lost}");
+        assert!(restore(records).is_err(), "restored without record {lost}");
     }
 }
 
 #[test]
-fn a_retry_is_applied_once_and_gets_its_rows_until_they_are_compacted() {
+fn a_retry_is_applied_once_and_gets_its_previous_values_until_they_are_compacted() {
     let (mut reference, mut session) = (Session::at(WHOLE_RESULTS), Session::at(FEATURE_LEVEL_MAX));
     fill(&mut reference);
     let delete = fill(&mut session);

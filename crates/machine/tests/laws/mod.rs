@@ -83,9 +83,9 @@ proptest! {
     #[test]
     fn the_same_log_gives_the_same_state(log in log()) {
         let entries = entries(&log);
-        let (one, other) = (replay(&entries).image(), replay(&entries).image());
-        prop_assert_eq!(one.digest(), other.digest());
-        prop_assert_eq!(records(&one), records(&other));
+        let (first, second) = (replay(&entries).image(), replay(&entries).image());
+        prop_assert_eq!(first.digest(), second.digest());
+        prop_assert_eq!(records(&first), records(&second));
     }
 
     #[test]
@@ -99,7 +99,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_and_the_tail_equal_the_whole_at_every_split(log in log()) {
+    fn a_snapshot_plus_the_log_tail_equals_a_full_replay(log in log()) {
         let entries = entries(&log);
         let whole = replay(&entries).image();
         let mut machine = Machine::genesis();
@@ -107,7 +107,7 @@ proptest! {
             let mut restored = restore(records(&machine.image())).unwrap();
             prop_assert_eq!(restored.image().digest(), machine.image().digest());
             let own = Machine::restore_own(machine.image().snapshot_records().map(Ok::<_, Infallible>));
-            prop_assert!(own.unwrap().image().audit().is_ok(), "its counts are right as well");
+            prop_assert!(own.unwrap().image().audit().is_ok(), "restore_own must get the counts right");
             for (index, entry) in entries.iter().enumerate().skip(split) {
                 apply(&mut restored, index, entry);
             }
@@ -137,7 +137,7 @@ proptest! {
             prop_assert_eq!(before.kv_compacted(), after.kv_compacted());
             prop_assert_eq!(before.feature_level(), after.feature_level());
             let (mut counts, now) = (before.counts(), after.counts());
-            // Caching the rejection may discard the results that the request acknowledged.
+            // Caching the rejection may discard the cached results (`answers`) that the request acknowledged.
             counts.answers = now.answers;
             prop_assert_eq!(counts, now);
         }
@@ -183,7 +183,8 @@ proptest! {
                 prop_assert_eq!(&since[..], &sets[from..]);
             }
         }
-        // Of the compacted revisions, a snapshot has only the last. Revision 1 has no changes.
+        // `floor` is the oldest retained revision. A snapshot keeps only the last compacted revision.
+        // Revision 1 has no changes.
         let floor = restored.image().kv_history_floor();
         prop_assert!(floor.0 <= machine.image().kv_compacted().0.max(2));
         let kv_sets = |machine: &Machine| machine.image().kv_history(floor).unwrap().collect::<Vec<_>>();
@@ -242,26 +243,26 @@ proptest! {
 
     #[test]
     fn nothing_depends_on_how_much_compacted_history_is_freed(log in log(), step in 0..3_usize) {
-        let (mut slow, mut prompt) = (Machine::genesis(), Machine::genesis());
+        let (mut lazy, mut eager) = (Machine::genesis(), Machine::genesis());
         for (index, entry) in entries(&log).iter().enumerate() {
-            prop_assert_eq!(apply(&mut slow, index, entry), apply(&mut prompt, index, entry));
-            slow.free_compacted(step);
-            prompt.free_compacted(usize::MAX);
-            let (slow, prompt) = (slow.image(), prompt.image());
-            prop_assert_eq!((slow.digest(), slow.counts()), (prompt.digest(), prompt.counts()));
-            for revision in slow.kv_compacted().0..=slow.kv_revision().0 {
+            prop_assert_eq!(apply(&mut lazy, index, entry), apply(&mut eager, index, entry));
+            lazy.free_compacted(step);
+            eager.free_compacted(usize::MAX);
+            let (lazy, eager) = (lazy.image(), eager.image());
+            prop_assert_eq!((lazy.digest(), lazy.counts()), (eager.digest(), eager.counts()));
+            for revision in lazy.kv_compacted().0..=lazy.kv_revision().0 {
                 let everything = KvRange {
                     key: Bytes::from_static(b"\0"),
                     range_end: Bytes::from_static(b"\0"),
                     revision,
                     ..KvRange::default()
                 };
-                prop_assert_eq!(slow.kv_range(&everything), prompt.kv_range(&everything));
+                prop_assert_eq!(lazy.kv_range(&everything), eager.kv_range(&everything));
             }
         }
-        prop_assert_eq!(records(&slow.image()), records(&prompt.image()));
-        let restored = restore(records(&slow.image())).unwrap();
-        prop_assert_eq!(slow.image().kv_bytes(), restored.image().kv_bytes());
+        prop_assert_eq!(records(&lazy.image()), records(&eager.image()));
+        let restored = restore(records(&lazy.image())).unwrap();
+        prop_assert_eq!(lazy.image().kv_bytes(), restored.image().kv_bytes());
     }
 
     #[test]
@@ -300,9 +301,9 @@ proptest! {
         }
         let byte = byte.index(whole[at].len());
         let flip = |records: &mut Vec<Bytes>| {
-            let mut inconsistent = records[at].to_vec();
-            inconsistent[byte] ^= 1 << bit;
-            records[at] = Bytes::from(inconsistent);
+            let mut corrupted = records[at].to_vec();
+            corrupted[byte] ^= 1 << bit;
+            records[at] = Bytes::from(corrupted);
         };
         prop_assert!(restored(&flip).is_err());
     }
@@ -317,12 +318,12 @@ proptest! {
         let entries = entries(&log);
         let mut machine = replay(&entries);
         let mut index = entries.len() as u64;
-        let mut inconsistent = at.get(&entries).to_vec();
-        let byte = at.index(inconsistent.len());
-        inconsistent[byte] ^= 1 << bit;
+        let mut corrupted = at.get(&entries).to_vec();
+        let byte = at.index(corrupted.len());
+        corrupted[byte] ^= 1 << bit;
         let mut enveloped = vec![1];
         enveloped.extend_from_slice(&noise);
-        for entry in [noise, enveloped, inconsistent] {
+        for entry in [noise, enveloped, corrupted] {
             if machine.apply(Index(index), &entry).is_ok() {
                 index += 1;
             }

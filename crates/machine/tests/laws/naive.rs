@@ -17,7 +17,7 @@ impl Log {
         let mut log = Self(Machine::genesis(), 0);
         let level = FEATURE_LEVEL_MAX;
         log.apply(&Command::RaiseFeatureLevel { level })
-            .expect("it is known");
+            .expect("the feature level is supported");
         log
     }
 
@@ -61,9 +61,9 @@ pub(crate) fn catalog(commands: &[Command]) -> Result<(), String> {
     for command in commands {
         let (got, want) = (log.apply(command), naive.run(command));
         if got.is_ok() != want {
-            return Err(format!("{command:?}: {got:?}, and the model says {want}"));
+            return Err(format!("{command:?}: {got:?}, but the model's accepted = {want}"));
         }
-        let got = NaiveCatalog::of(&log.0.image());
+        let got = NaiveCatalog::from_image(&log.0.image());
         if got != naive {
             return Err(format!("after {command:?}: {got:?} instead of {naive:?}"));
         }

@@ -27,12 +27,13 @@ struct Database {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Collection {
     shards: u32,
-    is_keyed: bool,
+    /// Whether the schema has a partition key.
+    has_key: bool,
     partitions: BTreeSet<String>,
 }
 
 impl Database {
-    fn own(&self, name: &str) -> Option<&Collection> {
+    fn by_own_name(&self, name: &str) -> Option<&Collection> {
         if self.aliases.contains_key(name) {
             None
         } else {
@@ -40,7 +41,7 @@ impl Database {
         }
     }
 
-    fn any(&mut self, name: &str) -> Option<&mut Collection> {
+    fn by_name_or_alias(&mut self, name: &str) -> Option<&mut Collection> {
         let name = self.aliases.get(name).map_or(name, String::as_str).to_owned();
         self.collections.get_mut(&name)
     }
@@ -51,7 +52,7 @@ impl Database {
 }
 
 /// The only invalid names in the random pool are the empty one and one with a space.
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(' ')
 }
 
@@ -59,8 +60,8 @@ fn or_default(database: &str) -> &str {
     if database.is_empty() { "default" } else { database }
 }
 
-fn first_partitions(is_keyed: bool, partitions: u32) -> BTreeSet<String> {
-    match (is_keyed, partitions) {
+fn first_partitions(has_key: bool, partitions: u32) -> BTreeSet<String> {
+    match (has_key, partitions) {
         (false, _) => BTreeSet::from(["_default".to_owned()]),
         (true, count) => (0..if count == 0 { 16 } else { count })
             .map(|number| format!("_default_{number}"))
@@ -85,7 +86,7 @@ impl NaiveCatalog {
     fn accept(&mut self, command: &Command) -> Option<()> {
         match command {
             Command::Coordinator(CoordinatorCommand::CreateDatabase(CreateDatabase { name, .. })) => {
-                let is_new = is_name(name) && !self.0.contains_key(name);
+                let is_new = is_valid_name(name) && !self.0.contains_key(name);
                 is_new.then(|| self.0.insert(name.clone(), Database::default()))?;
             }
             Command::Coordinator(CoordinatorCommand::DropDatabase(DropDatabase { name })) => {
@@ -111,16 +112,16 @@ impl NaiveCatalog {
                 collection,
                 name,
             })) => {
-                let collection = self.database(database)?.any(collection)?;
-                (!collection.is_keyed).then(|| collection.partitions.insert(name.clone()))?;
+                let collection = self.database(database)?.by_name_or_alias(collection)?;
+                (!collection.has_key).then(|| collection.partitions.insert(name.clone()))?;
             }
             Command::Coordinator(CoordinatorCommand::DropPartition(DropPartition {
                 database,
                 collection,
                 name,
             })) => {
-                let collection = self.database(database)?.any(collection)?;
-                (!collection.is_keyed && name != "_default").then(|| collection.partitions.remove(name))?;
+                let collection = self.database(database)?.by_name_or_alias(collection)?;
+                (!collection.has_key && name != "_default").then(|| collection.partitions.remove(name))?;
             }
             Command::Coordinator(CoordinatorCommand::CreateAlias(CreateAlias {
                 database,
@@ -145,27 +146,27 @@ impl NaiveCatalog {
             Command::Coordinator(CoordinatorCommand::DropAlias(DropAlias { database, alias })) => {
                 self.database(database)?.aliases.remove(alias);
             }
-            other => unreachable!("{other:?} is not drawn"),
+            other => unreachable!("{other:?} is never generated"),
         }
         Some(())
     }
 
     fn create_collection(&mut self, command: &CreateCollection) -> Option<()> {
-        let is_keyed = command.schema.fields.iter().any(|field| field.partition_key);
+        let has_key = command.schema.fields.iter().any(|field| field.partition_key);
         let wanted = Collection {
             shards: command.shards.max(1),
-            is_keyed,
-            partitions: first_partitions(is_keyed, command.partitions),
+            has_key,
+            partitions: first_partitions(has_key, command.partitions),
         };
         let database = self.database(&command.database)?;
-        if !is_name(&command.name) || database.aliases.contains_key(&command.name) {
+        if !is_valid_name(&command.name) || database.aliases.contains_key(&command.name) {
             return None;
         }
         let stored = database.collections.entry(command.name.clone());
         let stored = stored.or_insert_with(|| wanted.clone());
         // Manually added partitions do not make it a different collection.
-        let is_same = (stored.shards, stored.is_keyed) == (wanted.shards, is_keyed)
-            && (!is_keyed || stored.partitions == wanted.partitions);
+        let is_same = (stored.shards, stored.has_key) == (wanted.shards, has_key)
+            && (!has_key || stored.partitions == wanted.partitions);
         is_same.then_some(())
     }
 
@@ -183,7 +184,7 @@ impl NaiveCatalog {
             new_database.clone()
         };
         let target = self.0.get(&to)?;
-        if !is_name(new_name)
+        if !is_valid_name(new_name)
             || (&from, name) == (&to, new_name)
             || target.collections.contains_key(new_name)
             || target.aliases.contains_key(new_name)
@@ -191,7 +192,7 @@ impl NaiveCatalog {
             return None;
         }
         let source = self.0.get_mut(&from)?;
-        let collection = source.own(name)?.clone();
+        let collection = source.by_own_name(name)?.clone();
         if from != to && source.has_aliases(name) {
             return None;
         }
@@ -209,12 +210,11 @@ impl NaiveCatalog {
     /// Returns the database, if `alias` may point at `collection` in it.
     fn alias(&mut self, database: &str, collection: &str, alias: &str) -> Option<&mut Database> {
         let database = self.database(database)?;
-        let is_good = is_name(alias) && !database.collections.contains_key(alias);
-        (is_good && database.own(collection).is_some()).then_some(database)
+        let is_good = is_valid_name(alias) && !database.collections.contains_key(alias);
+        (is_good && database.by_own_name(collection).is_some()).then_some(database)
     }
 
-    /// Builds the model from a state of the machine.
-    pub(crate) fn of(image: &Image) -> Self {
+    pub(crate) fn from_image(image: &Image) -> Self {
         let all = PageRequest {
             rows: 1_000,
             token: String::new(),
@@ -237,7 +237,7 @@ impl NaiveCatalog {
                     collection.name,
                     Collection {
                         shards: collection.shards.len() as u32,
-                        is_keyed: collection.schema.fields.iter().any(|field| field.partition_key),
+                        has_key: collection.schema.fields.iter().any(|field| field.partition_key),
                         partitions: partitions.map(|partition| partition.name).collect(),
                     },
                 );
@@ -262,12 +262,12 @@ pub(crate) fn catalog_command() -> impl Strategy<Value = Command> {
             Command::from(CreateDatabase { name, properties })
         }),
         1 => database().prop_map(|name| Command::from(DropDatabase { name })),
-        5 => create.prop_map(|(database, name, is_keyed, shards, partitions)| {
+        5 => create.prop_map(|(database, name, has_key, shards, partitions)| {
             Command::from(CreateCollection {
                 database,
                 shards,
-                partitions: if is_keyed { partitions } else { 0 },
-                ..CreateCollection::new(name, schema(is_keyed))
+                partitions: if has_key { partitions } else { 0 },
+                ..CreateCollection::new(name, schema(has_key))
             })
         }),
         2 => (database(), name())
@@ -292,7 +292,7 @@ pub(crate) fn catalog_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn schema(is_keyed: bool) -> Schema {
+fn schema(has_key: bool) -> Schema {
     let mut id = Field::new("id", DataType::Int64);
     id.primary_key = true;
     let mut vector = Field::new("vector", DataType::FloatVector);
@@ -300,7 +300,7 @@ fn schema(is_keyed: bool) -> Schema {
     let mut tenant = Field::new("tenant", DataType::Int64);
     tenant.partition_key = true;
     let mut fields = vec![id, vector];
-    fields.extend(is_keyed.then_some(tenant));
+    fields.extend(has_key.then_some(tenant));
     Schema {
         fields,
         dynamic_fields: false,

@@ -18,8 +18,8 @@ type Keys = BTreeMap<Bytes, Row>;
 
 /// The keys at every revision, and the leases.
 pub(crate) struct NaiveKv {
-    /// The keys after revision 1, 2, ...
-    after: Vec<Keys>,
+    /// Element `i` holds the keys as of revision `i + 1`.
+    history: Vec<Keys>,
     compacted: u64,
     leases: BTreeSet<i64>,
 }
@@ -27,19 +27,18 @@ pub(crate) struct NaiveKv {
 impl NaiveKv {
     pub(crate) fn new() -> Self {
         Self {
-            after: vec![Keys::new()],
+            history: vec![Keys::new()],
             compacted: 0,
             leases: BTreeSet::new(),
         }
     }
 
     fn revision(&self) -> u64 {
-        self.after.len() as u64
+        self.history.len() as u64
     }
 
-    /// The current keys.
     pub(crate) fn keys(&self) -> Vec<KeyRow> {
-        self.after.last().map(rows).unwrap_or_default()
+        self.history.last().map(rows).unwrap_or_default()
     }
 
     /// The outcome that etcd would return; `None` for a command that is not modelled.
@@ -79,11 +78,11 @@ impl NaiveKv {
         if !self.leases.remove(&lease) {
             return Err(Rejection::Kv(KvRejection::LeaseNotFound { lease }));
         }
-        let before = &self.after[self.after.len() - 1];
+        let before = &self.history[self.history.len() - 1];
         let mut keys = before.clone();
         keys.retain(|_, row| row.lease != lease);
         if keys.len() < before.len() {
-            self.after.push(keys);
+            self.history.push(keys);
         }
         Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(self.revision()),
@@ -91,15 +90,15 @@ impl NaiveKv {
     }
 
     fn txn(&mut self, txn: &KvTxn) -> Outcome {
-        let before = self.after[self.after.len() - 1].clone();
+        let before = self.history[self.history.len() - 1].clone();
         self.check(&before, txn)?;
-        let mut open = OpenTxn {
+        let mut running = RunningTxn {
             keys: before.clone(),
             has_written: false,
         };
-        let result = self.branch(&before, &mut open, txn);
-        if open.has_written {
-            self.after.push(open.keys);
+        let result = self.branch(&before, &mut running, txn);
+        if running.has_written {
+            self.history.push(running.keys);
         }
         Ok(Reply::Kv(KvReply::Txn(KvTxnReply {
             rows_omitted: false,
@@ -137,19 +136,19 @@ impl NaiveKv {
         Ok(())
     }
 
-    fn branch(&self, before: &Keys, open: &mut OpenTxn, txn: &KvTxn) -> KvTxnResult {
+    fn branch(&self, before: &Keys, running: &mut RunningTxn, txn: &KvTxn) -> KvTxnResult {
         let (succeeded, ops) = chosen_branch(before, txn);
         let next = Revision(self.revision() + 1);
         let mut results = Vec::new();
         for op in ops {
             let kind = match op {
-                KvOp::Txn(nested) => KvResultKind::Txn(self.branch(before, open, nested)),
-                KvOp::Put(put) => open.put(put, next),
-                KvOp::Delete(delete) => open.delete(delete),
+                KvOp::Txn(nested) => KvResultKind::Txn(self.branch(before, running, nested)),
+                KvOp::Put(put) => running.put(put, next),
+                KvOp::Delete(delete) => running.delete(delete),
                 KvOp::Range(range) => {
                     let keys = match range.revision {
-                        0 => &open.keys,
-                        revision => &self.after[revision as usize - 1],
+                        0 => &running.keys,
+                        revision => &self.history[revision as usize - 1],
                     };
                     let rows = rows(&within(keys, &range.key, &range.range_end));
                     KvResultKind::Range(KvRangeResult {
@@ -160,7 +159,7 @@ impl NaiveKv {
                 }
             };
             results.push(KvResult {
-                revision: if open.has_written {
+                revision: if running.has_written {
                     next
                 } else {
                     Revision(self.revision())
@@ -173,12 +172,12 @@ impl NaiveKv {
 }
 
 /// The keys as a running transaction has changed them so far.
-struct OpenTxn {
+struct RunningTxn {
     keys: Keys,
     has_written: bool,
 }
 
-impl OpenTxn {
+impl RunningTxn {
     fn put(&mut self, put: &KvPut, next: Revision) -> KvResultKind {
         let old = self.keys.get(&put.key).cloned();
         let row = Row {
@@ -238,14 +237,14 @@ fn within(keys: &Keys, key: &Bytes, end: &Bytes) -> Keys {
 }
 
 fn chosen_branch<'t>(before: &Keys, txn: &'t KvTxn) -> (bool, &'t [KvOp]) {
-    if txn.compares.iter().all(|compare| holds(before, compare)) {
+    if txn.compares.iter().all(|compare| compare_holds(before, compare)) {
         (true, &txn.success)
     } else {
         (false, &txn.failure)
     }
 }
 
-fn holds(before: &Keys, compare: &KvCompare) -> bool {
+fn compare_holds(before: &Keys, compare: &KvCompare) -> bool {
     let found = within(before, &compare.key, &compare.range_end);
     if found.is_empty() {
         let other = match &compare.operand {

@@ -9,7 +9,7 @@ use quorate_format::v1::snapshot_record::Record;
 use quorate_machine::Image;
 use quorate_state::Row;
 
-/// Typed rows.
+/// The coordinator's metadata rows.
 pub(crate) fn rows(image: &Image) -> BTreeMap<Bytes, Row> {
     of_keyspace(image, 1)
 }

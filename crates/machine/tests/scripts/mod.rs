@@ -6,7 +6,8 @@
 //! commit it.
 //!
 //! A command is a name, positional arguments and `key=value` arguments. It may be prefixed with `at <ms>`
-//! (the proposer's clock) and `as <client>#<sequence>/<floor>` (a request id). `run.rs` lists the commands.
+//! (the proposer's clock) and `as <client>#<sequence>/<floor>` (a request id, where the floor is the lowest
+//! sequence number still awaited). `run.rs` lists the commands.
 
 #![allow(clippy::disallowed_methods)]
 

@@ -11,7 +11,7 @@ use quorate_types::ClientId;
 pub(crate) struct Call {
     pub(crate) at_ms: Option<u64>,
     pub(crate) request: Option<RequestId>,
-    pub(crate) word: String,
+    pub(crate) name: String,
     pub(crate) positional: Vec<String>,
     pub(crate) named: BTreeMap<String, String>,
 }
@@ -22,9 +22,9 @@ impl Call {
         let mut words = line.split_whitespace();
         while let Some(word) = words.next() {
             match word {
-                "at" if call.word.is_empty() => call.at_ms = Some(words.next().unwrap().parse().unwrap()),
-                "as" if call.word.is_empty() => call.request = Some(request(words.next().unwrap())),
-                word if call.word.is_empty() => call.word = word.to_owned(),
+                "at" if call.name.is_empty() => call.at_ms = Some(words.next().unwrap().parse().unwrap()),
+                "as" if call.name.is_empty() => call.request = Some(request(words.next().unwrap())),
+                word if call.name.is_empty() => call.name = word.to_owned(),
                 word => match word.split_once('=') {
                     Some((key, value)) => drop(call.named.insert(key.to_owned(), value.to_owned())),
                     None => call.positional.push(word.to_owned()),
@@ -55,7 +55,7 @@ impl Call {
             .map_or_else(N::default, |text| text.parse().ok().unwrap())
     }
 
-    /// `k:v,l:w`
+    /// Parses a named argument such as `k:v,l:w`.
     pub(crate) fn properties(&self, key: &str) -> Properties {
         let pair = |pair: &str| {
             let (key, value) = pair.split_once(':').unwrap();
@@ -64,12 +64,12 @@ impl Call {
         list(&self.text(key)).map(pair).collect()
     }
 
-    /// `a,b`
+    /// Parses a named argument such as `a,b`.
     pub(crate) fn names(&self, key: &str) -> Vec<String> {
         list(&self.text(key)).map(str::to_owned).collect()
     }
 
-    /// `schema=id:int64:primary,vector:float_vector[8]`, which is also the default.
+    /// Parses `schema=id:int64:primary,vector:float_vector[8]`, which is also the default.
     pub(crate) fn schema(&self) -> Schema {
         let text = match self.text("schema").as_str() {
             "" => "id:int64:primary,vector:float_vector[8]".to_owned(),
@@ -86,7 +86,7 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').filter(|item| !item.is_empty())
 }
 
-/// `c1#3/2`: client 1, sequence 3, floor 2.
+/// Parses a request id such as `c1#3/2`: client 1, sequence 3, and lowest awaited sequence (`floor`) 2.
 fn request(text: &str) -> RequestId {
     let (client, rest) = text.split_once('#').unwrap();
     let (sequence, floor) = rest.split_once('/').unwrap_or((rest, "0"));
@@ -97,12 +97,12 @@ fn request(text: &str) -> RequestId {
     }
 }
 
-/// `c1`
+/// Parses a client id such as `c1`.
 pub(crate) fn client_id(text: &str) -> ClientId {
     ClientId(text.strip_prefix('c').unwrap().parse().unwrap())
 }
 
-/// `name:type[number]:flag:flag`; the number is a dimension, a max_length or a max_capacity.
+/// Parses `name:type[number]:flag:flag`. The number is a dimension, a max_length or a max_capacity.
 fn field(text: &str) -> Field {
     let mut parts = text.split(':');
     let name = parts.next().unwrap();

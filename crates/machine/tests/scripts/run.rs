@@ -55,7 +55,7 @@ impl Runner {
 
     fn command(&self, call: &Call) -> Option<Command> {
         let database = || call.text("db");
-        Some(match call.word.as_str() {
+        Some(match call.name.as_str() {
             "create-database" => Command::from(CreateDatabase {
                 name: call.arg(0),
                 properties: call.properties("properties"),
@@ -149,20 +149,20 @@ impl Runner {
     fn read(&mut self, call: &Call) -> Vec<String> {
         let image = self.machine.image();
         let database = call.text("db");
-        match call.word.as_str() {
-            "describe-collection" => one(image
+        match call.name.as_str() {
+            "describe-collection" => result_line(image
                 .describe_collection(&database, &call.arg(0))
                 .map(|c| show::collection(&c))),
-            "describe-alias" => one(image
+            "describe-alias" => result_line(image
                 .describe_alias(&database, &call.arg(0))
                 .map(|alias| show::alias(&alias))),
-            "describe-partition" => one(image
+            "describe-partition" => result_line(image
                 .describe_partition(&database, &call.arg(0), &call.arg(1))
                 .map(|partition| show::partition(&partition))),
             "has-database" => vec![format!("= {}", image.has_database(&call.arg(0)))],
             "has-alias" => vec![format!("= {}", image.has_alias(&database, &call.arg(0)))],
             "has-collection" => vec![format!("= {}", image.has_collection(&database, &call.arg(0)))],
-            "has-partition" => one(image
+            "has-partition" => result_line(image
                 .has_partition(&database, &call.arg(0), &call.arg(1))
                 .map(|has| has.to_string())),
             "list-databases" => self.page(image.list_databases(&self.page_request(call)), show::database),
@@ -229,7 +229,7 @@ impl Runner {
     }
 }
 
-fn one(read: Result<String, CoordinatorRejection>) -> Vec<String> {
+fn result_line(read: Result<String, CoordinatorRejection>) -> Vec<String> {
     vec![match read {
         Ok(text) => format!("= {text}"),
         Err(rejection) => format!("! {rejection}"),

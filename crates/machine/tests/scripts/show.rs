@@ -120,7 +120,7 @@ pub(crate) fn session(session: &Session) -> String {
         worker,
         opened_at,
         ttl_ms,
-        // Scripts use the feature levels before assignments.
+        // The worker id is not shown: scripts run at feature levels that do not assign work.
         work_as: _,
     } = session;
     format!(

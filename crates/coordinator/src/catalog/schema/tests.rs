@@ -40,7 +40,7 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
     let vectors = |count: usize| (0..count).map(|n| vector(&format!("v{n}")));
     let many = (0..FIELDS_MAX).map(|n| Field::new(format!("f{n}"), DataType::Bool));
     let cases: Vec<Case> = vec![
-        ("smallest", vec![id(), vector("v")], Ok(())),
+        ("smallest schema", vec![id(), vector("v")], Ok(())),
         ("four vectors", vectors(4).chain([id()]).collect(), Ok(())),
         ("no fields", vec![], Err(("", Rule::NoFields))),
         ("no vector", vec![id()], Err(("", Rule::NoVector))),
@@ -50,13 +50,13 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
             Err(("", Rule::TooManyVectors)),
         ),
         (
-            "too many",
+            "too many fields",
             many.chain([vector("v")]).collect(),
             Err(("", Rule::TooManyFields)),
         ),
         ("no key", vec![vector("v")], Err(("", Rule::NoPrimaryKey))),
         (
-            "same name",
+            "duplicate field name",
             vec![id(), vector("v"), vector("v")],
             Err(("v", Rule::DuplicateName)),
         ),
@@ -75,7 +75,7 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
             Err(("f", Rule::PrimaryKeyType)),
         ),
         (
-            "null key",
+            "nullable primary key",
             vec![
                 field(DataType::Int64, |f| (f.primary_key, f.nullable) = (true, true)),
                 vector("v"),
@@ -83,7 +83,7 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
             Err(("f", Rule::PrimaryKeyNullable)),
         ),
         (
-            "default key",
+            "primary key with a default",
             vec![
                 field(DataType::Int64, |f| {
                     f.primary_key = true;
@@ -104,7 +104,7 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
             Ok(()),
         ),
         (
-            "automatic ids elsewhere",
+            "auto_id on a non-key field",
             vec![id(), vector("v"), field(DataType::Int64, |f| f.auto_id = true)],
             Err(("f", Rule::AutoIdNotPrimary)),
         ),
@@ -135,7 +135,7 @@ fn a_partition_key_is_one_int64_or_varchar_beside_the_primary_key() {
             Ok(()),
         ),
         (
-            "two",
+            "two partition keys",
             vec![
                 field(DataType::Int64, |f| f.partition_key = true),
                 field(DataType::Int64, |f| {
@@ -210,7 +210,7 @@ fn fields_have_what_their_type_needs_and_nothing_else() {
             None,
         ),
         (
-            "binary of 12",
+            "binary dimension not a multiple of 8",
             field(T::BinaryVector, |f| f.dimension = 12),
             Some(Rule::BinaryDimension),
         ),
@@ -274,7 +274,7 @@ fn fields_have_what_their_type_needs_and_nothing_else() {
             Some(Rule::MaxLength),
         ),
         (
-            "array of nothing",
+            "array without an element type",
             field(T::Array, |f| f.max_capacity = 1),
             Some(Rule::ElementType),
         ),

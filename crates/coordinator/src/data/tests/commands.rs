@@ -6,7 +6,7 @@ use crate::fixture::{drop_named, format_outcome};
 
 #[test]
 fn space_is_reserved_for_rows() {
-    let elsewhere = |collection, partition, shard| WantedRows {
+    let row_in = |collection, partition, shard| WantedRows {
         collection: CollectionId(collection),
         partition: PartitionId(partition),
         shard,
@@ -15,7 +15,7 @@ fn space_is_reserved_for_rows() {
     let many = |count| vec![wanted_rows(0, 1); count];
     check(vec![
         (
-            "the first ones open a segment, those of another shard another one",
+            "each shard's first reservation creates a segment",
             setup(),
             assign([wanted_rows(0, 10), wanted_rows(1, 5), wanted_rows(0, 1)]),
             "Data(Assigned { until: LogTime(2004), rows: [\
@@ -109,13 +109,13 @@ fn flush_seals_segments() {
 #[test]
 fn only_the_channel_holder_can_report_on_its_segments() {
     let rows = || saved(A, 9, &[binlog(50, 10)], None);
-    let grown = || after([assign([wanted_rows(0, 10), wanted_rows(1, 10)])]);
-    let and = |mut commands: Vec<Command>, more: Vec<Command>| {
+    let growing = || setup_then([assign([wanted_rows(0, 10), wanted_rows(1, 10)])]);
+    let concat = |mut commands: Vec<Command>, more: Vec<Command>| {
         commands.extend(more);
         commands
     };
-    let mut nameless = rows();
-    nameless.binlogs[0].id = 0;
+    let mut without_id = rows();
+    without_id.binlogs[0].id = 0;
     let mut wide = rows();
     wide.binlogs[0].files = vec![wide.binlogs[0].files[0]; 73];
     check(vec![
@@ -223,7 +223,7 @@ fn compaction_replaces_inputs_with_outputs() {
     let (x, y) = (SegmentId(7), SegmentId(8));
     let cases: Vec<(&str, Command, &str)> = vec![
         (
-            "two into one",
+            "two inputs, one output",
             compact(&[(x, 1), (y, 1)], &[(A, 20)]),
             "Data(Compacted)",
         ),
@@ -238,7 +238,7 @@ fn compaction_replaces_inputs_with_outputs() {
             "segment 8 has changed since the compaction read it, or no longer exists; plan the compaction again",
         ),
         (
-            "an input is not there",
+            "a missing input",
             compact(&[(B, 0)], &[(A, 20)]),
             "there is no segment 6 in collection 2; it may have been dropped and purged",
         ),
@@ -248,23 +248,23 @@ fn compaction_replaces_inputs_with_outputs() {
             "the parameter outputs have more rows than the inputs",
         ),
         (
-            "an id that was never given out",
+            "an unallocated output id",
             compact(&[(x, 1)], &[(SegmentId(99), 10)]),
             "the parameter outputs.id was never allocated; allocate ids first",
         ),
         (
-            "an id of a segment",
+            "an output id that is already in use",
             compact(&[(x, 1)], &[(y, 10)]),
             "segment 8 already exists; allocate a new id",
         ),
         (
-            "named twice",
+            "a duplicate input",
             compact(&[(x, 1), (x, 1)], &[(A, 10)]),
             "the parameter outputs are named twice",
         ),
-        ("nothing", compact(&[], &[]), "the parameter inputs is empty"),
+        ("no inputs", compact(&[], &[]), "the parameter inputs is empty"),
         (
-            "too many",
+            "too many inputs",
             compact(&[(x, 1); 257], &[]),
             "the parameter inputs has more than 256 entries",
         ),
@@ -280,7 +280,7 @@ fn compaction_replaces_inputs_with_outputs() {
         assert_eq!(
             format_outcome(log.apply(&command)),
             "Data(Compacted)",
-            "also on a retry"
+            "a retry gets the same reply"
         );
     }
     assert_eq!(
@@ -288,7 +288,7 @@ fn compaction_replaces_inputs_with_outputs() {
         ["5 flushed 12", "6 flushed 8", "7 dropped 10", "8 dropped 10"]
     );
     let other = compact(&[(x, 1), (y, 1)], &[]);
-    assert!(log.apply(&other).is_err(), "another one of the same inputs");
+    assert!(log.apply(&other).is_err(), "the inputs are already compacted");
     let size = log.image().data_size(BOOKS, None).expect("a size");
     assert_eq!((size.segments, size.rows), (2, 20));
 }

@@ -58,7 +58,7 @@ fn setup() -> Vec<Command> {
     vec![books, data_node("d"), assign_channel(0, SESSION.0)]
 }
 
-fn after(commands: impl IntoIterator<Item = Command>) -> Vec<Command> {
+fn setup_then(commands: impl IntoIterator<Item = Command>) -> Vec<Command> {
     setup().into_iter().chain(commands).collect()
 }
 
@@ -151,7 +151,7 @@ fn allocate(count: u64) -> Command {
 /// A log in which the setup and `commands` were accepted.
 fn log(commands: impl IntoIterator<Item = Command>) -> Log {
     let mut log = Log::at_level(feature::WORK);
-    for command in after(commands) {
+    for command in setup_then(commands) {
         log.apply(&command).expect("accepted");
     }
     log

@@ -18,13 +18,13 @@ fn rows_are_counted_once_however_often_they_are_reported() {
     let first = save(saved(A, 9, &[binlog(50, 10)], None));
     let second = save(saved(A, 12, &[binlog(51, 5)], None));
     for command in [&first, &first, &second, &first, &second] {
-        log.apply(command).expect("taken");
+        log.apply(command).expect("accepted");
     }
     assert_eq!(segments(&log), ["5 growing 15"]);
     log.apply(&flush(&[])).expect("sealed");
     let last = save(saved(A, 20, &[binlog(52, 1)], Some(SegmentState::Flushed)));
     for stamp in [LATER, LATER + 1] {
-        log.apply_at(stamp, &last).expect("flushed, and again");
+        log.apply_at(stamp, &last).expect("a repeated flush is accepted");
     }
     log.apply(&first).expect("an old report");
     assert_eq!(segments(&log), ["5 flushed 16"]);
@@ -34,7 +34,7 @@ fn rows_are_counted_once_however_often_they_are_reported() {
     // Deletes may still arrive. They raise the version, which a compaction checks.
     let mut deletes = binlog(53, 3);
     deletes.kind = BinlogKind::Delete;
-    log.apply(&save(saved(A, 30, &[deletes], None))).expect("taken");
+    log.apply(&save(saved(A, 30, &[deletes], None))).expect("accepted");
     let segment = log.image().segment(BOOKS, A).expect("a segment");
     assert_eq!(
         (segment.version, segment.deleted_rows(), segment.rows),
@@ -55,7 +55,7 @@ fn sealing_notifies_the_data_node() {
     log.apply(&assign([wanted_rows(0, 1)])).expect("the last row");
     assert_eq!(generation(&log), 1);
     assert_eq!(segments(&log), ["5 sealed 0", "6 growing 0"]);
-    log.apply(&flush(&[])).expect("of another channel");
+    log.apply(&flush(&[])).expect("seals another channel's segment");
     assert_eq!(generation(&log), 1);
 }
 
@@ -139,7 +139,7 @@ fn dropped_segments_are_purged_after_their_retention_time() {
     let dropped = drop_segments(&[SegmentId(7)]);
     assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 1 })");
     assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 0 })");
-    assert!(log.apply(&drop_segments(&[A])).is_err(), "it is not there");
+    assert!(log.apply(&drop_segments(&[A])).is_err(), "the segment does not exist");
     let purge = Command::Data(DataCommand::PurgeSegments);
     let now = log.image().log_time().0;
     for (at, want) in [(now + DROPPED_SEGMENT_MS - 1, 0), (now + DROPPED_SEGMENT_MS, 1)] {
@@ -226,7 +226,7 @@ fn large_flush_seals_its_segments_in_steps() {
     for command in [flush(&[]), Command::Data(DataCommand::FlushAll)] {
         assert_eq!(growing(&log), 260);
         let Ok(Reply::Data(DataReply::Flushing { until })) = log.apply(&command) else {
-            panic!("accepted");
+            panic!("the flush was not accepted");
         };
         run_jobs(&mut log);
         assert_eq!(growing(&log), 0);
@@ -265,10 +265,10 @@ fn readers_see_channels_and_segments() {
         request.token = page.next_token;
     }
     assert_eq!(seen, ["2 0 ToWatch d", "2 1 ToWatch ", "7 0 ToWatch "]);
-    let of_one = image
+    let books_channels = image
         .list_channels(Some(BOOKS), &PageRequest::default())
         .expect("a page");
-    assert_eq!(of_one.items.len(), 2);
+    assert_eq!(books_channels.items.len(), 2);
     assert!(
         image
             .list_channels(Some(PARTITION.0.into()), &PageRequest::default())

@@ -36,13 +36,13 @@ fn a_collection_is_created_once() {
             same,
         ),
         (
-            "properties do not count",
+            "different properties are ignored",
             books(),
             other(|c| c.properties = [("k".into(), "v".into())].into()),
             same,
         ),
         (
-            "nor do partitions made by hand",
+            "manually added partitions are ignored",
             vec![create("books"), create_partition("books", "p")],
             create("books"),
             same,
@@ -122,7 +122,7 @@ fn sizes_are_checked() {
 }
 
 #[test]
-fn a_full_catalog_takes_no_collection_and_no_partition_until_one_is_dropped() {
+fn a_full_catalog_rejects_collections_and_partitions_until_a_drop() {
     let mut log = Log::new();
     for number in 0..COLLECTIONS_MAX {
         assert!(log.apply(&create(&format!("c{number}"))).is_ok(), "{number}");
@@ -137,14 +137,14 @@ fn a_full_catalog_takes_no_collection_and_no_partition_until_one_is_dropped() {
 }
 
 #[test]
-fn a_partition_key_brings_its_partitions() {
+fn a_partition_key_creates_16_partitions_by_default() {
     let mut log = Log::new();
     let keyed = create_with("k", |create| create.schema = keyed_schema());
     assert!(log.apply(&keyed).is_ok());
     let image = log.image();
     let partitions = image
         .list_partitions("", "k", &PageRequest::default())
-        .expect("there");
+        .expect("the object exists");
     let names: Vec<_> = partitions
         .items
         .iter()
@@ -154,7 +154,7 @@ fn a_partition_key_brings_its_partitions() {
         (names.len(), names[0], names[15]),
         (16, "_default_0", "_default_15")
     );
-    assert!(log.apply(&keyed).is_ok(), "the same again");
+    assert!(log.apply(&keyed).is_ok(), "an identical create succeeds");
     let fewer = create_with("k", |create| {
         create.schema = keyed_schema();
         create.partitions = 8;
@@ -166,7 +166,7 @@ fn a_partition_key_brings_its_partitions() {
 }
 
 #[test]
-fn drop_needs_the_own_name_and_no_aliases() {
+fn drop_is_rejected_through_an_alias_or_while_aliases_exist() {
     let aliased = || vec![create("books"), create_alias("b", "books")];
     check(vec![
         (
@@ -176,7 +176,7 @@ fn drop_needs_the_own_name_and_no_aliases() {
             "CollectionDropped { existed: true }",
         ),
         (
-            "not there",
+            "a missing collection",
             vec![],
             drop_named("books"),
             "CollectionDropped { existed: false }",
@@ -218,7 +218,7 @@ fn a_collection_that_is_created_again_has_a_new_id_and_no_leftovers() {
         assert!(log.apply(&command).is_ok());
     }
     let image = log.image();
-    let books = image.describe_collection("", "books").expect("there");
+    let books = image.describe_collection("", "books").expect("the object exists");
     assert!(books.id > CollectionId(2));
     assert_eq!(
         (books.partitions, image.has_partition("", "books", "p")),
@@ -263,13 +263,13 @@ fn renaming_moves_the_name_and_nothing_else() {
             "the collection name \"1\" must start with a letter or an underscore",
         ),
         (
-            "from nowhere",
+            "a missing collection",
             two(),
             rename(("", "maps"), ("", "charts")),
             "there is no collection \"maps\" in database \"default\"",
         ),
         (
-            "to nowhere",
+            "a missing target database",
             two(),
             rename(("", "books"), ("nowhere", "books")),
             "there is no database \"nowhere\"",
@@ -287,14 +287,14 @@ fn renaming_moves_the_name_and_nothing_else() {
             "collection \"b\" in database \"default\": an alias already has this name; choose another or drop the alias",
         ),
         (
-            "aliases stay in their database",
+            "aliases prevent a move to another database",
             aliased(),
             rename(("", "books"), ("db", "books")),
             "collection \"books\" in database \"default\": aliases point at the collection; drop or alter them \
              first",
         ),
         (
-            "aliases follow within it",
+            "aliases follow a rename in the same database",
             aliased(),
             rename(("", "books"), ("", "tomes")),
             "CollectionRenamed",
@@ -314,7 +314,7 @@ fn altering_changes_properties_and_description() {
     };
     let books = || vec![create("books")];
     check(vec![
-        ("nothing", books(), alter(|_| ()), "CollectionAltered"),
+        ("no change", books(), alter(|_| ()), "CollectionAltered"),
         (
             "a description",
             books(),
@@ -322,7 +322,7 @@ fn altering_changes_properties_and_description() {
             "CollectionAltered",
         ),
         (
-            "a long one",
+            "a description that is too long",
             books(),
             alter(|a| a.description = Some("d".repeat(1025))),
             "the parameter description is longer than 1024 bytes",
@@ -334,7 +334,7 @@ fn altering_changes_properties_and_description() {
             "CollectionAltered",
         ),
         (
-            "what is not there",
+            "a missing collection",
             vec![],
             alter(|_| ()),
             "there is no collection \"books\" in database \"default\"",

@@ -14,7 +14,7 @@ fn result_is_recorded_once_and_ends_its_task() {
     assert_eq!(scenario.progress(), "Finished 0/0");
     let small = scenario.flush(1_023);
     let segment = scenario.flush(5_000);
-    assert_eq!(scenario.tasks(), 1, "a small segment needs none");
+    assert_eq!(scenario.tasks(), 1, "a small segment needs no task");
     assert_eq!(scenario.progress(), "InProgress 1023/6023");
     let task = scenario.task(segment, index);
     assert!(
@@ -26,7 +26,7 @@ fn result_is_recorded_once_and_ends_its_task() {
     assert!(scenario.report_status(task, WorkStatus::Built(files(2))));
     assert!(
         !scenario.report_status(task, WorkStatus::Built(files(3))),
-        "reported again"
+        "a second result is stale"
     );
     assert_eq!(
         (scenario.tasks(), scenario.progress().as_str()),
@@ -102,7 +102,7 @@ fn build_that_kills_its_workers_is_abandoned() {
                 .apply(&Command::Work(WorkCommand::Reclaim { worker }))
                 .is_ok()
         );
-        (scenario.session, scenario.epoch) = open(&mut scenario.log);
+        (scenario.session, scenario.epoch) = open_index_node(&mut scenario.log);
     }
     let abandoned = "Failed 0/5000 its worker was gone before it was done";
     assert_eq!((scenario.tasks(), scenario.progress().as_str()), (0, abandoned));
@@ -123,10 +123,10 @@ fn backlog_of_a_new_index_is_scheduled_in_steps_and_after_new_segments() {
     assert_eq!(scenario.run_jobs(), 2);
     assert_eq!(scenario.tasks(), old.len() + 1);
     let image = scenario.log.image();
-    let mut free = image.unassigned_work(WorkKind::IndexTask);
-    assert_eq!(free.next().map(|(_, task)| task), Some(scenario.task(new, index)));
+    let mut unassigned = image.unassigned_work(WorkKind::IndexTask);
+    assert_eq!(unassigned.next().map(|(_, task)| task), Some(scenario.task(new, index)));
     assert_eq!(
-        free.next().map(|(_, task)| task),
+        unassigned.next().map(|(_, task)| task),
         Some(scenario.task(old[0], index))
     );
 }
@@ -158,10 +158,10 @@ fn drops_and_compactions_remove_tasks_and_results() {
                 assert!(scenario.log.apply(&Command::DropCollection(drop)).is_ok());
             }
             _ => scenario.log.change(|txn| {
-                gone.iter().for_each(|segment| data::derived::put(txn, segment));
+                gone.iter().for_each(|segment| data::segment_tables::put(txn, segment));
                 if case == "compacted" {
                     txn.next_id();
-                    data::derived::put(txn, &output);
+                    data::segment_tables::put(txn, &output);
                     let (inputs, outputs) = (&gone[..], std::slice::from_ref(&output));
                     segment_event::publish(txn, SegmentEvent::Compacted { inputs, outputs });
                 } else {
@@ -187,7 +187,7 @@ fn drops_and_compactions_remove_tasks_and_results() {
         );
         assert!(
             !scenario.report_status(task, WorkStatus::Built(files(1))),
-            "{case}: too late"
+            "{case}: a result for a retired task is stale"
         );
         assert_eq!(scenario.tasks(), usize::from(case == "compacted"), "{case}");
     }

@@ -15,7 +15,7 @@ fn field_has_one_index_and_create_is_idempotent() {
         before
     };
     let created = "Index(Created { id: IndexId(4) })";
-    let nowhere = "there is no collection \"books\" in database \"default\"";
+    let no_collection = "there is no collection \"books\" in database \"default\"";
     let no_index = "there is no index \"v\" in collection \"books\"";
     let fixed =
         "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again";
@@ -27,33 +27,33 @@ fn field_has_one_index_and_create_is_idempotent() {
             create_index("", |create| create.collection = "b".into()),
             created,
         ),
-        ("again", indexed(), create_index("", |_| ()), created),
+        ("repeated create", indexed(), create_index("", |_| ()), created),
         (
-            "again by its name",
+            "repeated create with the index name",
             indexed(),
             create_index("vector", |_| ()),
             created,
         ),
         (
-            "again, its metric named",
+            "repeated create with the default metric spelled out",
             indexed(),
             create_index("", |create| create.metric_type = Some(MetricType::Cosine)),
             created,
         ),
         (
-            "again after it was altered",
+            "repeated create after an alter",
             altered(),
             create_index("", |_| ()),
             created,
         ),
         (
-            "another one for the field",
+            "another index type with HNSW's parameters",
             indexed(),
             create_index("", |create| create.index_type = IndexType::AutoIndex),
             "the index is not valid, \"M\": an index of this type has no such parameter",
         ),
         (
-            "another name for the same",
+            "a second index on the same field",
             indexed(),
             create_index("v", |_| ()),
             "index \"v\" of collection \"books\": its field already has another index; drop that one first",
@@ -74,12 +74,12 @@ fn field_has_one_index_and_create_is_idempotent() {
             "the index name \"a b\" may contain only letters, digits and underscores",
         ),
         (
-            "of no field",
+            "a missing field",
             books(),
             create_index("", |create| create.field = "nothing".into()),
             "the index is not valid, \"nothing\": the collection has no such field",
         ),
-        ("of nothing", vec![], create_index("", |_| ()), nowhere),
+        ("missing collection", vec![], create_index("", |_| ()), no_collection),
         (
             "altered",
             indexed(),
@@ -87,19 +87,19 @@ fn field_has_one_index_and_create_is_idempotent() {
             "Index(Altered)",
         ),
         (
-            "altered to what needs a build",
+            "altering a build parameter",
             indexed(),
             alter_index("vector", &[("M", "8")]),
             &format!("the index is not valid, \"M\": {fixed}"),
         ),
         (
-            "altered to nonsense",
+            "altering to an invalid value",
             indexed(),
             alter_index("vector", &[("mmap.enabled", "yes")]),
             "the parameter set.mmap.enabled is neither true nor false",
         ),
-        ("altered, not there", indexed(), alter_index("v", &[]), no_index),
-        ("altered of nothing", vec![], alter_index("v", &[]), nowhere),
+        ("alter a missing index", indexed(), alter_index("v", &[]), no_index),
+        ("alter, missing collection", vec![], alter_index("v", &[]), no_collection),
         (
             "dropped",
             indexed(),
@@ -107,11 +107,11 @@ fn field_has_one_index_and_create_is_idempotent() {
             "Index(Dropped { existed: true })",
         ),
         (
-            "dropped, not there",
+            "drop a missing index",
             indexed(),
             drop_index("v"),
             "Index(Dropped { existed: false })",
         ),
-        ("dropped of nothing", vec![], drop_index("v"), nowhere),
+        ("drop, missing collection", vec![], drop_index("v"), no_collection),
     ]);
 }

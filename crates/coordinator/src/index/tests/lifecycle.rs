@@ -47,17 +47,17 @@ impl Scenario {
     }
 
     /// Replaces a segment with another, or drops it.
-    fn replace(&mut self, mut gone: Segment, by: Option<u64>) {
-        gone.state = SegmentState::Dropped;
+    fn replace(&mut self, mut old: Segment, output_rows: Option<u64>) {
+        old.state = SegmentState::Dropped;
         let collection = self.collection;
         self.log.change(|txn| {
-            data::derived::put(txn, &gone);
-            match by {
-                None => segment_event::publish(txn, SegmentEvent::Dropped(&gone)),
+            data::segment_tables::put(txn, &old);
+            match output_rows {
+                None => segment_event::publish(txn, SegmentEvent::Dropped(&old)),
                 Some(rows) => {
                     let output = new_segment(collection, SegmentId(txn.next_id()), rows);
-                    data::derived::put(txn, &output);
-                    let (inputs, outputs) = (std::slice::from_ref(&gone), std::slice::from_ref(&output));
+                    data::segment_tables::put(txn, &output);
+                    let (inputs, outputs) = (std::slice::from_ref(&old), std::slice::from_ref(&output));
                     segment_event::publish(txn, SegmentEvent::Compacted { inputs, outputs });
                 }
             }
@@ -71,10 +71,10 @@ impl Scenario {
         match event {
             Event::Flush(rows) => drop(self.flush(rows)),
             Event::Drop(at) | Event::Compact(at) => {
-                let by = matches!(event, Event::Compact(_)).then_some(7_000);
+                let output_rows = matches!(event, Event::Compact(_)).then_some(7_000);
                 let all = self.flushed();
                 if let Some(at) = nth(at, all.len()) {
-                    self.replace(all[at].clone(), by);
+                    self.replace(all[at].clone(), output_rows);
                 }
             }
             Event::CreateIndex => assert!(self.log.apply(&create_index("", |_| ())).is_ok()),
@@ -112,7 +112,7 @@ impl Scenario {
                         .apply(&Command::Work(WorkCommand::Reclaim { worker }))
                         .is_ok()
                 );
-                (self.session, self.epoch) = open(&mut self.log);
+                (self.session, self.epoch) = open_index_node(&mut self.log);
             }
         }
         self.log.audit();

@@ -56,8 +56,7 @@ fn drop_index(name: &str) -> Command {
     }))
 }
 
-/// Opens an index node's session.
-fn open(log: &mut Log) -> (LeaseId, Epoch) {
+fn open_index_node(log: &mut Log) -> (LeaseId, Epoch) {
     let mut worker = worker("builder");
     worker.kind = WorkerKind::IndexNode;
     let ttl_ms = 10_000;
@@ -81,7 +80,7 @@ impl Scenario {
         let Ok(Reply::CollectionCreated { id, .. }) = log.apply(&create("books")) else {
             panic!("no collection");
         };
-        let (session, epoch) = open(&mut log);
+        let (session, epoch) = open_index_node(&mut log);
         let mut scenario = Self {
             log,
             collection: id,
@@ -114,7 +113,7 @@ impl Scenario {
         let collection = self.collection;
         self.log.change(|txn| {
             let flushed = new_segment(collection, SegmentId(txn.next_id()), rows);
-            data::derived::put(txn, &flushed);
+            data::segment_tables::put(txn, &flushed);
             segment_event::publish(txn, SegmentEvent::Flushed(&flushed));
             flushed.id
         })
@@ -149,8 +148,8 @@ impl Scenario {
     fn assign_task(&mut self, work: Work) {
         let (from, to) = (None, WorkerId(self.session.0));
         let moves = vec![WorkMove { work, from, to }];
-        let given = self.log.apply(&Command::Work(WorkCommand::Assign { moves }));
-        assert_eq!(format_outcome(given), "Work(Assigned { done: 1, rejected: 0 })");
+        let outcome = self.log.apply(&Command::Work(WorkCommand::Assign { moves }));
+        assert_eq!(format_outcome(outcome), "Work(Assigned { done: 1, rejected: 0 })");
     }
 
     /// Sends a report, and returns whether it was applied.

@@ -36,12 +36,12 @@ impl Scenario {
         let mut log = Log::at_level(FEATURE_LEVEL_MAX);
         let books = create_with("books", |create| create.shards = 2);
         for command in [books, create_partition("books", "p")] {
-            log.apply(&command).expect("a beginning");
+            log.apply(&command).expect("the setup is accepted");
         }
         let books = log
             .image()
             .describe_collection("", "books")
-            .expect("it is there")
+            .expect("the object exists")
             .id;
         let mut scenario = Self { log, books };
         for (node, group) in nodes {
@@ -64,10 +64,10 @@ impl Scenario {
         let partitions = self.image().list_partitions("", "books", &PageRequest::default());
         let partitions = partitions.expect("a page").items;
         let found = partitions.iter().find(|partition| partition.name == name);
-        found.expect("it is there").id
+        found.expect("the object exists").id
     }
 
-    /// Writes a flushed segment, and notifies the other domains.
+    /// Writes a flushed segment, and notifies loading and indexing. `flushed` only writes it.
     pub(super) fn flush(&mut self, partition: &str, rows: u64) -> Segment {
         let segment = self.flushed(partition, rows);
         self.log
@@ -80,7 +80,7 @@ impl Scenario {
         self.log.change(|txn| {
             let id = SegmentId(txn.next_id());
             let segment = flushed_segment(collection, id, partition, rows);
-            data::derived::put(txn, &segment);
+            data::segment_tables::put(txn, &segment);
             segment
         })
     }
@@ -97,7 +97,7 @@ impl Scenario {
         self.log.change(|txn| {
             dropped
                 .iter()
-                .for_each(|segment| data::derived::put(txn, segment))
+                .for_each(|segment| data::segment_tables::put(txn, segment))
         });
         dropped
     }
@@ -120,11 +120,11 @@ impl Scenario {
     }
 
     /// Assigns each unassigned item to a node that already serves its replica, or else to the least loaded
-    /// one.
+    /// node. `work.parts().1` is the item's replica id.
     pub(super) fn place(&mut self) {
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
-            let free: Vec<_> = self.image().unassigned_work(kind).map(|(_, work)| work).collect();
-            for work in free {
+            let unassigned: Vec<_> = self.image().unassigned_work(kind).map(|(_, work)| work).collect();
+            for work in unassigned {
                 let image = self.image();
                 let load = image.load(work.collection());
                 let replicas = load.map_or_else(Vec::new, |load| load.replicas);
@@ -169,7 +169,7 @@ impl Scenario {
                     WorkStatus::Held { generation }
                 },
             };
-            let worker = node.work_as.expect("it takes work");
+            let worker = node.work_as.expect("the node has a worker id");
             let reports = image.assignments(worker).map(to_report).collect();
             let (session, epoch) = (node.id, node.epoch);
             self.run(&Command::Work(WorkCommand::Report {
@@ -190,13 +190,13 @@ impl Scenario {
     }
 
     /// Formats what each replica serves: its number of shard leaders, then each segment by its row count.
-    /// Brackets mark a segment that is not served yet, and an `x` one that is being released.
+    /// Brackets mark a segment that is not served yet, and an `x` marks a segment that is being released.
     pub(super) fn served(&self) -> Vec<String> {
         let image = self.image();
         let load = image.load(self.books);
         let replicas = load.iter().flat_map(|load| &load.replicas);
         let show = |replica: &QueryReplica| {
-            let leaders = image.shard_leaders(load.as_ref().expect("it is loaded"));
+            let leaders = image.shard_leaders(load.as_ref().expect("the collection is loaded"));
             let leaders = leaders.iter().filter(|leader| leader.replica == replica.id);
             let page = image.list_served_segments(self.books, replica.id, &PageRequest::default());
             let segment = |segment: &ServedSegment| match (segment.is_served, segment.is_leaving) {
@@ -212,7 +212,7 @@ impl Scenario {
 
     pub(super) fn percent(&self) -> u32 {
         let image = self.image();
-        let load = image.load(self.books).expect("it is loaded");
+        let load = image.load(self.books).expect("the collection is loaded");
         image.load_progress(&load).all().percent()
     }
 }

@@ -1,5 +1,6 @@
-//! Tests of what is served while segments, partitions, groups and nodes change. The fixture audits every
-//! state.
+//! Tests of what is served while segments, partitions, groups and nodes change. In `served()`, "2: 10 (20)
+//! 30x" is a replica with 2 shard leaders and segments of 10 rows (served), 20 (not loaded yet) and 30 (being
+//! released).
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,7 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
     let late = scenario.flush("_default", 1);
     scenario.settle();
     let image = scenario.image();
-    let load = image.load(scenario.books).expect("it is loaded");
+    let load = image.load(scenario.books).expect("the collection is loaded");
     let progress = image.load_progress(&load);
     let (wanted, served) = (2 * (count + 1), 2 * (count + 1));
     assert_eq!(
@@ -58,7 +59,7 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
 }
 
 #[test]
-fn flush_leaves_no_gap_but_a_node_restart_does() {
+fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
     let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
     scenario.flush("_default", 10);
     scenario.run(&load(2));
@@ -85,7 +86,7 @@ fn flush_leaves_no_gap_but_a_node_restart_does() {
         (scenario.served(), scenario.percent()),
         (vec!["2: 10 20".into(), "2: 10 20".into()], 100)
     );
-    // After a restart, it leads again only once it has loaded the rows that no other node holds.
+    // A restarted node leads its shards again only once it has loaded the rows that no other node holds.
     scenario.flush("p", 30);
     assert_eq!(scenario.percent(), 100);
     scenario.run(&open_session("q1"));
@@ -167,7 +168,7 @@ fn wait_for_compaction_outputs_is_bounded() {
     assert_eq!(
         wanted(&scenario),
         small.len() + 1,
-        "they are served until it is held"
+        "the inputs are served until the output is loaded"
     );
     // This exceeds the limit by one.
     let newest = scenario.flushed("_default", 40);
@@ -253,11 +254,11 @@ fn replicas_and_nodes_move_between_groups() {
     let mut scenario = Scenario::begin(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
     let groups = |scenario: &Scenario| -> Vec<String> {
         let image = scenario.image();
-        let group = |node: &Session| image.resource_group_of(node.work_as.expect("it takes work"));
+        let group = |node: &Session| image.resource_group_of(node.work_as.expect("the node has a worker id"));
         nodes(&image).iter().filter_map(group).collect()
     };
     let replicas = |scenario: &Scenario| -> Vec<(u64, String)> {
-        let load = scenario.image().load(scenario.books).expect("it is loaded");
+        let load = scenario.image().load(scenario.books).expect("the collection is loaded");
         let to_pair = |replica: QueryReplica| (replica.id.0, replica.resource_group);
         load.replicas.into_iter().map(to_pair).collect()
     };
@@ -274,7 +275,7 @@ fn replicas_and_nodes_move_between_groups() {
     scenario.run(&transfer_node("q3", "h"));
     scenario.run(&transfer_node("q1", ""));
     scenario.run(&open_in("q3", "nowhere"));
-    assert_eq!(groups(&scenario), [default, "h", "h"], "it outlives a restart");
+    assert_eq!(groups(&scenario), [default, "h", "h"], "a transfer survives a restart");
     scenario.run(&transfer_node("q1", "g"));
     assert_eq!(groups(&scenario), ["g", "h", "h"]);
 
@@ -323,10 +324,10 @@ fn a_finished_index_is_loaded_in_place() {
     let (_, work_state) = image
         .work_items(WorkKind::QuerySegment, scenario.books)
         .next()
-        .expect("one");
+        .expect("a work item");
     assert_eq!(
         (work_state.generation, scenario.percent()),
         (1, 100),
-        "served while it is loaded again"
+        "the segment is served while it is reloaded"
     );
 }

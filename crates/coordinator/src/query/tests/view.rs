@@ -1,5 +1,6 @@
-//! A property test of shard views. After every random step, each row is searched in exactly one location, and
-//! a leader that has applied all updates has the current view.
+//! A property test of shard views, which tell a shard leader where to search each segment. After every random
+//! step, each row is searched in exactly one place, and a leader that has applied all updates has the current
+//! view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,10 +55,10 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let any = || 0usize..64;
-    let part = || 0usize..2;
+    let partition = || 0usize..2;
     prop_oneof![
-        6 => part().prop_map(Step::Flush),
-        6 => (part(), any(), 1usize..4, 0usize..4).prop_map(|(a, b, c, d)| Step::Compact(a, b, c, d)),
+        6 => partition().prop_map(Step::Flush),
+        6 => (partition(), any(), 1usize..4, 0usize..4).prop_map(|(a, b, c, d)| Step::Compact(a, b, c, d)),
         1 => any().prop_map(Step::DropSegment),
         8 => Just(Step::Place),
         10 => prop::option::weighted(0.7, 0usize..4).prop_map(Step::Report),
@@ -67,8 +68,8 @@ fn step() -> impl Strategy<Value = Step> {
         5 => (any(), 0usize..4).prop_map(|(segment, node)| Step::Move(segment, node)),
         2 => any().prop_map(Step::Lose),
         4 => Just(Step::Jobs),
-        1 => part().prop_map(Step::Load),
-        1 => part().prop_map(Step::Release),
+        1 => partition().prop_map(Step::Load),
+        1 => partition().prop_map(Step::Release),
         1 => (1u32..3).prop_map(Step::Replicas),
     ]
 }
@@ -142,17 +143,17 @@ impl Model {
         }
         let rows: Vec<_> = inputs.iter().flat_map(|(id, _)| self.rows[id].clone()).collect();
         let outputs = outputs.min(rows.len());
-        let mut made = Vec::new();
-        for part in 0..outputs {
+        let mut compacted = Vec::new();
+        for output in 0..outputs {
             let id = SegmentId(self.scenario.log.change(|txn| txn.next_id()));
-            let rows: Vec<_> = rows.iter().copied().skip(part).step_by(outputs).collect();
+            let rows: Vec<_> = rows.iter().copied().skip(output).step_by(outputs).collect();
             let binlog = Binlog {
                 id: 1,
                 kind: BinlogKind::Insert,
                 rows: rows.len() as u64,
                 files: Vec::new(),
             };
-            made.push(CompactedSegment {
+            compacted.push(CompactedSegment {
                 id,
                 binlogs: vec![binlog],
             });
@@ -162,7 +163,7 @@ impl Model {
             CompleteCompaction {
                 collection: self.scenario.books,
                 inputs,
-                outputs: made,
+                outputs: compacted,
             },
         )));
     }
@@ -255,7 +256,7 @@ impl Model {
     /// Applies the new updates to the leaders' views, reading from the newest state, and checks the views.
     fn send_updates(&mut self) {
         let image = self.scenario.image();
-        let sets = image.history(self.notified_until.next()).expect("it is kept");
+        let sets = image.history(self.notified_until.next()).expect("the history is retained");
         for set in sets {
             for (worker, update) in set.changes.iter().flat_map(|change| image.worker_updates(change)) {
                 match update {

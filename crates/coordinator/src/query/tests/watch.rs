@@ -41,7 +41,7 @@ impl Watcher {
     }
 
     fn catch_up(&mut self, image: &CoordinatorState) {
-        for set in image.history(self.next).expect("it is kept") {
+        for set in image.history(self.next).expect("the history is retained") {
             for change in set.changes.iter().filter(|change| change.kind().is_some()) {
                 self.apply_event(change.resource_before(), change.resource_after());
             }
@@ -99,7 +99,7 @@ fn close(scenario: &mut Scenario, name: &str) {
     let session = nodes(&scenario.image())
         .into_iter()
         .find(|node| node.worker.name == name);
-    let session = session.expect("it lives");
+    let session = session.expect("the node has a session");
     let (session, epoch) = (session.id, session.epoch);
     scenario.run(&Command::CloseSession(CloseSession { session, epoch }));
 }
@@ -109,7 +109,7 @@ fn move_away(scenario: &mut Scenario, from: &str, to: &str) {
     let image = scenario.image();
     let id = |name: &str| {
         let node = nodes(&image).into_iter().find(|node| node.worker.name == name);
-        node.and_then(|node| node.work_as).expect("it takes work")
+        node.and_then(|node| node.work_as).expect("the node has a worker id")
     };
     let (from, to) = (id(from), id(to));
     let leadership = image.assignments_of_kind(from, WorkKind::QueryChannel, None);
@@ -148,28 +148,28 @@ fn watchers_know_the_shard_leaders_that_readers_see() {
         ("one node holds", |scenario| scenario.report_all(&["q1"]), 2),
         ("all hold", |scenario| scenario.report_all(&[]), 4),
         (
-            "one is started again",
+            "q1 restarts",
             |scenario| _ = scenario.run(&open_session("q1")),
             2,
         ),
-        ("and holds again", |scenario| scenario.report_all(&[]), 4),
+        ("q1 confirms again", |scenario| scenario.report_all(&[]), 4),
         (
-            "what one leads is to move",
+            "q1's shards start moving to q3",
             |scenario| move_away(scenario, "q1", "q3"),
             4,
         ),
         (
-            "the next one holds it, too",
+            "q3 confirms the moved shards",
             |scenario| scenario.report_all(&["q3"]),
             4,
         ),
         (
-            "the one before lets go",
+            "q1 releases the moved shards",
             |scenario| scenario.report_all(&["q1"]),
             4,
         ),
-        ("a leader is gone", |scenario| close(scenario, "q3"), 2),
-        ("others take over", take_over, 4),
+        ("q3 stops", |scenario| close(scenario, "q3"), 2),
+        ("other nodes take over", take_over, 4),
         ("released", |scenario| _ = scenario.run(&release(&[])), 0),
     ];
     for (name, step, want) in steps {

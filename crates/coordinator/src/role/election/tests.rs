@@ -16,7 +16,7 @@ struct Election {
 
 impl Election {
     /// The first of `names` holds the role.
-    fn of(names: &[&str]) -> Self {
+    fn among(names: &[&str]) -> Self {
         let log = Log::at_level(feature::ROLES);
         let mut election = Self {
             log,
@@ -109,7 +109,7 @@ fn id(name: &str) -> Bytes {
 
 #[test]
 fn only_a_release_or_a_current_expiry_ends_a_grant() {
-    let mut election = Election::of(&["a1", "b9"]);
+    let mut election = Election::among(&["a1", "b9"]);
     let (token, seen) = (election.role().status().token, election.sequence_of("a1"));
     election.now_ms += 1_000_000;
     assert!(!election.beat("b9").holds, "log time ends no grant");
@@ -124,7 +124,7 @@ fn only_a_release_or_a_current_expiry_ends_a_grant() {
 
 #[test]
 fn tokens_rise_after_a_role_was_removed_and_while_the_clock_stands_still() {
-    let mut election = Election::of(&[]);
+    let mut election = Election::among(&[]);
     let mut tokens = Vec::new();
     for _ in 0..3 {
         election.beat("a");
@@ -137,7 +137,7 @@ fn tokens_rise_after_a_role_was_removed_and_while_the_clock_stands_still() {
 
 #[test]
 fn vacant_role_goes_to_eligible_candidates_in_priority_order() {
-    let mut election = Election::of(&["a1", "b2", "c3", "d4"]);
+    let mut election = Election::among(&["a1", "b2", "c3", "d4"]);
     election.beat_with("d4", |beat| beat.eligible = false);
     election.resign("a1");
     election.now_ms += 10 * RESERVATION_MS;
@@ -162,7 +162,7 @@ fn vacant_role_goes_to_eligible_candidates_in_priority_order() {
 
 #[test]
 fn a_restarted_candidate_does_not_inherit_the_role() {
-    let mut election = Election::of(&["a"]);
+    let mut election = Election::among(&["a"]);
     for _ in 0..2 {
         assert!(!election.beat_with("a", |beat| beat.candidate = id("again")).holds);
     }
@@ -171,7 +171,7 @@ fn a_restarted_candidate_does_not_inherit_the_role() {
 
 #[test]
 fn a_repeated_or_late_heartbeat_changes_nothing() {
-    let mut election = Election::of(&["a", "b"]);
+    let mut election = Election::among(&["a", "b"]);
     let before = election.role();
     for sequence in [1, election.sequence_of("a")] {
         let late = |beat: &mut RoleHeartbeat| (beat.sequence, beat.eligible) = (sequence, false);
@@ -183,14 +183,14 @@ fn a_repeated_or_late_heartbeat_changes_nothing() {
 }
 
 #[test]
-fn preemption_waits_for_the_hold_time_and_for_the_release() {
-    let mut election = Election::of(&["a5", "b5", "c9"]);
+fn preemption_waits_for_its_delay_and_for_the_release() {
+    let mut election = Election::among(&["a5", "b5", "c9"]);
     let preempting = |beat: &mut RoleHeartbeat| beat.preempt_after_ms = Some(2_000);
     election.now_ms += 5_000;
-    assert!(!election.beat("c9").stop_requested, "it does not preempt");
+    assert!(!election.beat("c9").stop_requested, "preemption is off by default");
     assert!(
         !election.beat_with("b5", preempting).stop_requested,
-        "equal priority"
+        "an equal priority does not preempt"
     );
     election.beat_with("c9", |beat| beat.eligible = false);
     for (step_ms, is_due) in [(0, false), (1_999, false), (1, true), (60_000, true)] {
@@ -205,10 +205,10 @@ fn preemption_waits_for_the_hold_time_and_for_the_release() {
 
 #[test]
 fn a_transfer_overrides_priority_and_is_safe_to_repeat() {
-    let mut election = Election::of(&["a9", "b1", "c5"]);
+    let mut election = Election::among(&["a9", "b1", "c5"]);
     let token = election.role().status().token;
     assert!(election.transfer(token, "a9", false).is_ok());
-    assert!(!election.role().status().stop_requested, "it is there already");
+    assert!(!election.role().status().stop_requested, "a9 already holds the role");
     assert!(election.transfer(token, "b1", false).is_ok());
     assert!(election.beat("a9").stop_requested && !election.beat("b1").holds);
     assert!(!election.release("a9").holds && !election.beat("c5").holds);
@@ -219,7 +219,7 @@ fn a_transfer_overrides_priority_and_is_safe_to_repeat() {
 
 #[test]
 fn a_revoked_holder_cannot_renew_and_keeps_the_role_until_it_expires() {
-    let mut election = Election::of(&["a", "b"]);
+    let mut election = Election::among(&["a", "b"]);
     let seen = election.sequence_of("a");
     assert!(election.transfer(0, "", true).is_ok());
     assert!(election.transfer(0, "", false).is_ok());
@@ -231,12 +231,12 @@ fn a_revoked_holder_cannot_renew_and_keeps_the_role_until_it_expires() {
 
 #[test]
 fn a_new_or_restored_cluster_waits_out_grants_that_it_cannot_know() {
-    let mut new = Election::of(&[]);
+    let mut new = Election::among(&[]);
     for (uptime_ms, holds) in [(0, false), (3_299, false), (3_300, true)] {
         assert_eq!(new.beat_with("a", |beat| beat.uptime_ms = uptime_ms).holds, holds);
     }
 
-    let mut election = Election::of(&["a", "b"]);
+    let mut election = Election::among(&["a", "b"]);
     election.resign("a");
     let mut restored = election.log.clone();
     let lost = election.beat_with("b", |beat| beat.uptime_ms = 0);
@@ -264,14 +264,14 @@ fn a_new_or_restored_cluster_waits_out_grants_that_it_cannot_know() {
 
 #[test]
 fn a_grant_from_a_backup_is_not_renewed() {
-    let mut election = Election::of(&["a"]);
+    let mut election = Election::among(&["a"]);
     let restored = |beat: &mut RoleHeartbeat| (beat.cluster, beat.uptime_ms) = (id("second"), 0);
     assert!(election.beat_with("a", restored).revoked);
 }
 
 #[test]
 fn invalid_requests_and_limits() {
-    let mut election = Election::of(&[]);
+    let mut election = Election::among(&[]);
     assert!(format_outcome(election.transfer(0, "", false)).contains("names no role"));
     let cases: [(fn(&mut RoleHeartbeat), &str); 6] = [
         (|beat| beat.role.clear(), "role is empty"),

@@ -1,8 +1,8 @@
-//! Maintains the tables derived from segments: the open, growing and dropped segments, and the size of each
-//! partition.
+//! Writes segments, and maintains their lookup tables: the open (not yet flushed), growing and dropped
+//! segments, and the size of each partition.
 //!
-//! Every change to a [`Segment`] goes through [`put`] or [`purge`], which update all derived rows, so they
-//! cannot disagree. A scan of open segments never visits the flushed ones, of which there may be millions.
+//! Every change to a [`Segment`] goes through [`put`] or [`purge`], which keep all these tables consistent. A
+//! scan of open segments never visits the flushed ones, of which there may be millions.
 
 use quorate_format::v1;
 use quorate_state::{FixedKey, Rows, Table, TableTag, Value, stored_row};
@@ -14,7 +14,7 @@ use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::segment_state::SegmentState;
 use crate::txn::Txn;
 
-/// The segments whose rows may still exist only in their channel.
+/// The open segments: growing, sealed or flushing. Some of their data may exist only in their channel.
 pub(crate) const OPEN: Table<(CollectionId, SegmentId), ()> = Table::new(TableTag::OpenSegment);
 /// The growing segment of each partition and shard.
 pub(crate) const GROWING: Table<(CollectionId, (PartitionId, u32)), SegmentId> =
@@ -100,20 +100,20 @@ pub(crate) fn dropped_key(segment: &Segment) -> Option<(u64, (CollectionId, Segm
     is_dropped.then_some((segment.since.0, (segment.collection, segment.id)))
 }
 
-/// Writes a segment, and updates the derived rows.
+/// Writes a segment, and updates the lookup tables.
 pub(crate) fn put(txn: &mut Txn<'_>, segment: &Segment) {
     let before = segment::get(txn, segment.collection, segment.id);
-    update_derived_rows(txn, before.as_ref(), Some(segment));
+    update_lookup_tables(txn, before.as_ref(), Some(segment));
     SEGMENTS.put(txn, (segment.collection, segment.id), segment);
 }
 
-/// Deletes a segment, and its derived rows.
+/// Deletes a segment, and removes it from the lookup tables.
 pub(crate) fn purge(txn: &mut Txn<'_>, segment: &Segment) {
-    update_derived_rows(txn, Some(segment), None);
+    update_lookup_tables(txn, Some(segment), None);
     SEGMENTS.delete(txn, (segment.collection, segment.id));
 }
 
-fn update_derived_rows(txn: &mut Txn<'_>, before: Option<&Segment>, after: Option<&Segment>) {
+fn update_lookup_tables(txn: &mut Txn<'_>, before: Option<&Segment>, after: Option<&Segment>) {
     let old_key = before.and_then(open_key);
     move_index_row(txn, OPEN, old_key, after.and_then(open_key), &());
     let old_key = before.and_then(dropped_key);
@@ -174,8 +174,7 @@ pub(crate) fn growing(
     Some(segment::get(rows, collection, id).expect(INDEXED_ROW_EXISTS))
 }
 
-/// All growing segments of a collection.
-pub(crate) fn growing_of<R: Rows>(
+pub(crate) fn all_growing<R: Rows>(
     rows: &R,
     collection: CollectionId,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
@@ -185,27 +184,26 @@ pub(crate) fn growing_of<R: Rows>(
 }
 
 /// The open segments of a collection in id order, after `after`.
-pub(crate) fn open_of<R: Rows>(
+pub(crate) fn unflushed<R: Rows>(
     rows: &R,
     collection: CollectionId,
     after: SegmentId,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
     let after = OPEN.key((collection, after));
     let found = rows.scan(OPEN.prefix(collection), Some(&after));
-    found.map(move |(key, _)| segment::get(rows, collection, read_open(&key)).expect(INDEXED_ROW_EXISTS))
+    found.map(move |(key, _)| segment::get(rows, collection, id_in_open_key(&key)).expect(INDEXED_ROW_EXISTS))
 }
 
-/// The ids of the open segments of a collection, or of all.
-pub(crate) fn open_ids<R: Rows>(
+/// The ids of the open segments of one collection, or of all collections.
+pub(crate) fn unflushed_ids<R: Rows>(
     rows: &R,
     collection: Option<CollectionId>,
 ) -> impl Iterator<Item = SegmentId> + use<'_, R> {
     let prefix = collection.map_or_else(|| OPEN.start(), |id| OPEN.prefix(id));
-    rows.scan(prefix, None).map(|(key, _)| read_open(&key))
+    rows.scan(prefix, None).map(|(key, _)| id_in_open_key(&key))
 }
 
-/// The segment id in a key of [`OPEN`].
-fn read_open(key: &[u8]) -> SegmentId {
+fn id_in_open_key(key: &[u8]) -> SegmentId {
     let ((_, id), _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect("a stored row decodes");
     id
 }
@@ -225,8 +223,8 @@ pub(crate) fn dropped_until<R: Rows>(
 
 const INDEXED_ROW_EXISTS: &str = "the index refers to an existing segment";
 
-/// Segments dropped at or before the returned time can be purged at `now`. `None` if `now` is too early for
-/// any.
+/// Segments dropped at or before the returned time can be purged at `now`. `None` if no segment can be that
+/// old.
 pub(crate) fn purge_cutoff(now: LogTime) -> Option<LogTime> {
     now.0.checked_sub(DROPPED_SEGMENT_MS).map(LogTime)
 }
