@@ -50,9 +50,9 @@ pub use data::command::{
     AssignedRows, CompactedSegment, CompleteCompaction, DataCommand, DataReply, MovedCheckpoint,
     SaveBinlogPaths, SavedSegment, WantedRows,
 };
-pub use data::segment_tables::DataSize;
 pub use data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
 pub use data::segment::Segment;
+pub use data::segment_tables::DataSize;
 pub use index::build::{IndexOutcome, IndexResult};
 pub use index::command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
 pub use index::definition::FieldIndex;

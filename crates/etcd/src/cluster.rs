@@ -46,7 +46,10 @@ pub(crate) struct ListAccess {
 impl ListAccess {
     pub(crate) fn new(allows_anonymous: bool) -> Self {
         let hint = Once::new();
-        Self { allows_anonymous, hint }
+        Self {
+            allows_anonymous,
+            hint,
+        }
     }
 
     /// Returns the result of the login check, but ignores a failed login if anonymous listing is allowed.

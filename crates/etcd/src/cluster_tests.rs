@@ -135,7 +135,11 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
         assert_eq!(error_of(add(&service, &["http://new:2380"], true).await), taken);
         assert_eq!(error_of(update(&service, 4, &["http://new:2380"]).await), taken);
         assert_eq!(error_of(update(&service, 6, &["http://r1:2380"]).await), taken);
-        assert!(error_of(promote(&service, 6).await).1.ends_with(promote_error_suffix));
+        assert!(
+            error_of(promote(&service, 6).await)
+                .1
+                .ends_with(promote_error_suffix)
+        );
         let moved = update(&service, 6, &["http://other:2380"]).await.unwrap();
         assert_eq!(moved.into_inner().members[4].peer_ur_ls, ["http://other:2380"]);
         let removed = remove(&service, 6).await.unwrap();

@@ -172,7 +172,12 @@ impl<R: ReplicaApi> Kv<R> {
     }
 
     /// Reads the key-value pairs that the state machine left out of a large result.
-    async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvTxnReply) -> Result<Budgeted<KvTxnReply>, Status> {
+    async fn rebuild(
+        &self,
+        call: &Call,
+        txn: KvTxn,
+        reply: KvTxnReply,
+    ) -> Result<Budgeted<KvTxnReply>, Status> {
         let image = self.replica.local_image()?;
         let (revision, command) = (reply.revision, Command::from(txn.clone()));
         let cost = |image: &Image| image.kv_applied_txn_cost(&txn, revision);

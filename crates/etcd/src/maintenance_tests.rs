@@ -124,7 +124,11 @@ async fn keys_are_hashed_up_to_a_revision() {
     let hash = |response: RpcResult<HashKvResponse>| response.unwrap().into_inner();
     let at_revision_3 = hash(hash_kv(&first, 3).await);
     assert_eq!(
-        (at_revision_3.header, at_revision_3.hash_revision, at_revision_3.compact_revision),
+        (
+            at_revision_3.header,
+            at_revision_3.hash_revision,
+            at_revision_3.compact_revision
+        ),
         (header(4), 3, -1)
     );
     let current = hash(hash_kv(&other, 0).await);

@@ -216,7 +216,8 @@ impl TestReplica {
     pub(crate) fn start_next_term(&self) {
         let Term(term) = self.leadership.borrow().term;
         self.set_has_leader(true);
-        self.leadership.send_modify(|current| current.term = Term(term + 1));
+        self.leadership
+            .send_modify(|current| current.term = Term(term + 1));
     }
 
     pub(crate) fn image(&self) -> Image {

@@ -446,7 +446,10 @@ mod tests {
         let mut log = registered();
         let second = allocate_id(&mut log, 2, 1);
         let first = allocate_id(&mut log, 1, 1);
-        assert_eq!((allocate_id(&mut log, 1, 1), allocate_id(&mut log, 2, 1)), (first, second));
+        assert_eq!(
+            (allocate_id(&mut log, 1, 1), allocate_id(&mut log, 2, 1)),
+            (first, second)
+        );
     }
 
     #[test]
@@ -517,7 +520,10 @@ mod tests {
         assert_eq!((counts.clients, counts.answers), (0, 0));
         let register = Command::RegisterClient { client: C };
         assert_eq!(log.apply(&register), Err(Rejection::ClientUnknown { client: C }));
-        assert_eq!(allocate_id(&mut log, 1, 1), Err(Rejection::ClientUnknown { client: C }));
+        assert_eq!(
+            allocate_id(&mut log, 1, 1),
+            Err(Rejection::ClientUnknown { client: C })
+        );
     }
 
     #[test]
@@ -553,9 +559,15 @@ mod tests {
         for sequence in 1..=max {
             assert!(allocate_id(&mut log, sequence, 1).is_ok());
         }
-        assert_eq!(allocate_id(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
+        assert_eq!(
+            allocate_id(&mut log, max + 1, 1),
+            Err(Rejection::ClientResultsLimit)
+        );
         assert!(allocate_id(&mut log, 7, 1).is_ok(), "a duplicate gets its result");
-        assert_eq!(allocate_id(&mut log, max + 1, 1), Err(Rejection::ClientResultsLimit));
+        assert_eq!(
+            allocate_id(&mut log, max + 1, 1),
+            Err(Rejection::ClientResultsLimit)
+        );
         assert!(allocate_id(&mut log, max + 1, 2).is_ok());
         assert_eq!(cached_results(&log), max);
     }

@@ -166,7 +166,11 @@ fn catalog_session_and_snapshot_costs() {
     log.run("allocate ids", false, entries(100_000, ids));
     let register = Command::RegisterClient { client: CLIENT };
     log.run("register client", false, vec![register.encode(0, None)]);
-    log.run("allocate ids, request id", false, with_request_ids(100_000, 1, ids));
+    log.run(
+        "allocate ids, request id",
+        false,
+        with_request_ids(100_000, 1, ids),
+    );
     log.run(
         "create collection, request id, image after each",
         true,
@@ -352,7 +356,11 @@ fn segment_costs() {
         each = resident().saturating_sub(before) / next.len() as u64;
         split.append(&mut next);
     }
-    let image = run("reserve rows in a segment", 9_000, (0..10_000).map(|_| assign()).collect());
+    let image = run(
+        "reserve rows in a segment",
+        9_000,
+        (0..10_000).map(|_| assign()).collect(),
+    );
     let (size, counts) = (image.data_size(collection, None).unwrap(), image.counts());
     println!(
         "{} segments use {each} bytes each, including watch history; the stored row is {} bytes",

@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_while_searches_find_nothing_and_nothing_changes() {
-        let seen = |highest| Extremes::from([(WorkKind::QuerySegment, (Utilization(1), Utilization(highest)))]);
+        let seen =
+            |highest| Extremes::from([(WorkKind::QuerySegment, (Utilization(1), Utilization(highest)))]);
         let mut backoff = BalanceBackoff::default();
         let mut now = LogTime(5_000);
         for want_ms in [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 32_000] {

@@ -144,7 +144,11 @@ mod tests {
             world.settle();
             joining.iter().for_each(|name| world.join(name, "", &[]));
             world.settle();
-            assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), *want, "{name}");
+            assert_eq!(
+                world.assignments_per_worker(WorkKind::DataChannel),
+                *want,
+                "{name}"
+            );
             world.now_ms += 10_000;
             assert_eq!(world.settle(), 0, "{name}: no moves remain once balanced");
         }

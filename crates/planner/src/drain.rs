@@ -90,8 +90,18 @@ mod tests {
     #[test]
     fn a_draining_worker_loses_all_assignments_that_others_can_take() {
         let cases: &[(&str, &[&str], &[&str], &str)] = &[
-            ("one of three workers drains", &["d1", "d2", "d3"], &["d1"], "d2:6 d3:6"),
-            ("two of three workers drain", &["d1", "d2", "d3"], &["d1", "d2"], "d3:12"),
+            (
+                "one of three workers drains",
+                &["d1", "d2", "d3"],
+                &["d1"],
+                "d2:6 d3:6",
+            ),
+            (
+                "two of three workers drain",
+                &["d1", "d2", "d3"],
+                &["d1", "d2"],
+                "d3:12",
+            ),
             ("no other worker", &["d1"], &["d1"], "d1:12"),
         ];
         for (name, workers, drained, want) in cases {
@@ -103,7 +113,11 @@ mod tests {
             world.settle();
             drained.iter().for_each(|name| world.drain(name));
             world.settle();
-            assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), *want, "{name}");
+            assert_eq!(
+                world.assignments_per_worker(WorkKind::DataChannel),
+                *want,
+                "{name}"
+            );
         }
     }
 

@@ -55,7 +55,10 @@ impl World {
 
     pub(crate) fn apply(&mut self, command: &Command) -> Reply {
         let entry = command.encode(self.now_ms, None);
-        let applied = self.machine.apply(Index(self.next_index), &entry).expect("the entry applies");
+        let applied = self
+            .machine
+            .apply(Index(self.next_index), &entry)
+            .expect("the entry applies");
         self.next_index += 1;
         applied.outcome.unwrap_or_else(|rejection| panic!("{rejection}"))
     }

@@ -101,7 +101,11 @@ mod tests {
         world.settle();
         world.leave("d1");
         let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
-        assert_eq!(plan.commands.len(), 2, "600 assignments need two reclaim commands");
+        assert_eq!(
+            plan.commands.len(),
+            2,
+            "600 assignments need two reclaim commands"
+        );
         world.join("d2", "", &[]);
         world.settle();
         assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d2:600");

@@ -41,6 +41,10 @@ mod tests {
         assert_eq!(world.served(collection), "q1:a q2:a");
         world.load("a", 2, &[]);
         world.settle();
-        assert_eq!(world.served(collection), "q1:a q2:b", "q2 serves the second replica, b");
+        assert_eq!(
+            world.served(collection),
+            "q1:a q2:b",
+            "q2 serves the second replica, b"
+        );
     }
 }

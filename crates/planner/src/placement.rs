@@ -69,7 +69,13 @@ mod tests {
             ("no workers", &[], 2, 2, ""),
             ("workers of another kind do not count", &[("q1", &[])], 2, 2, ""),
             ("one worker gets all channels", &[("d1", &[])], 2, 2, "d1:4"),
-            ("two equal workers", &[("d1", &[]), ("d2", &[])], 3, 2, "d1:3 d2:3"),
+            (
+                "two equal workers",
+                &[("d1", &[]), ("d2", &[])],
+                3,
+                2,
+                "d1:3 d2:3",
+            ),
             (
                 "the larger worker gets more",
                 &[("d1", small), ("d2", large)],
@@ -92,7 +98,11 @@ mod tests {
                 world.create(&format!("c{collection}"), *shards);
             }
             world.run();
-            assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), *want, "{name}");
+            assert_eq!(
+                world.assignments_per_worker(WorkKind::DataChannel),
+                *want,
+                "{name}"
+            );
             assert_eq!(world.run(), 0, "{name}: one run places everything");
         }
     }
@@ -127,7 +137,10 @@ mod tests {
         let work = Work::DataChannel { collection, shard: 0 };
         assert_eq!(world.run(), 1);
         let first = world.holder(work).expect("the channel is placed").to_owned();
-        let worker = world.image().worker(world.ids[&first]).expect("the worker exists");
+        let worker = world
+            .image()
+            .worker(world.ids[&first])
+            .expect("the worker exists");
         let session = worker.session.expect("the session is live");
         let epoch = world.image().session(session).expect("the session is live").epoch;
         let status = WorkStatus::Failed { why: "full".into() };
@@ -148,7 +161,12 @@ mod tests {
         let cases: &[(&str, &[(&str, &str)], u32, &str)] = &[
             ("no workers", &[], 2, ""),
             ("the second replica has no worker", &[("q1", "")], 2, "q1:a"),
-            ("one worker per replica", &[("q1", ""), ("q2", "")], 2, "q1:a q2:b"),
+            (
+                "one worker per replica",
+                &[("q1", ""), ("q2", "")],
+                2,
+                "q1:a q2:b",
+            ),
             (
                 "one zone per replica",
                 &[("q1", "x"), ("q2", "x"), ("q3", "y"), ("q4", "y")],
@@ -199,6 +217,10 @@ mod tests {
         world.apply(&transfer("q2", ""));
         world.now_ms += 1_000;
         world.settle();
-        assert_eq!(world.served(collection), "q1:a", "the replica moves to the group's new worker");
+        assert_eq!(
+            world.served(collection),
+            "q1:a",
+            "the replica moves to the group's new worker"
+        );
     }
 }

@@ -186,7 +186,12 @@ mod tests {
                 "2 2 1 1",
             ),
             ("too few zones for all replicas", "a- a- b- b-", 3, "1 2 3 1"),
-            ("replica 1 had all workers, and gives one up", "_1 _1 _1 _1", 2, "1 1 1 2"),
+            (
+                "replica 1 had all workers, and gives one up",
+                "_1 _1 _1 _1",
+                2,
+                "1 1 1 2",
+            ),
             (
                 "replica 2 is below half its share, and gains a worker",
                 "_1 _1 _1 _1 _1 _1 _1 _2",

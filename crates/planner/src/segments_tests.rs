@@ -54,7 +54,12 @@ fn index_nodes_build_as_many_at_once_as_they_have_slots() {
         ("no workers", &[], 2, ""),
         ("query nodes get no index tasks", &[("q1", 9)], 2, ""),
         ("one slot builds one task at a time", &[("i1", 1)], 3, "i1:1"),
-        ("the least utilized node is chosen", &[("i1", 2), ("i2", 4)], 3, "i1:1 i2:2"),
+        (
+            "the least utilized node is chosen",
+            &[("i1", 2), ("i2", 4)],
+            3,
+            "i1:1 i2:2",
+        ),
         ("more tasks than slots", &[("i1", 1), ("i2", 3)], 9, "i1:1 i2:3"),
     ];
     for (name, workers, segments, want) in cases {
@@ -92,7 +97,13 @@ fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
 fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
     let cases: &[(&str, Workers<'_>, Workers<'_>, &[u64], &str)] = &[
         ("one node", &[("q1", 8)], &[], &[1_000; 8], "q1:8"),
-        ("two equal nodes", &[("q1", 8), ("q2", 8)], &[], &[1_000; 8], "q1:4 q2:4"),
+        (
+            "two equal nodes",
+            &[("q1", 8), ("q2", 8)],
+            &[],
+            &[1_000; 8],
+            "q1:4 q2:4",
+        ),
         (
             "the larger node gets more",
             &[("q1", 8), ("q2", 24)],
@@ -138,7 +149,11 @@ fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
         world.settle();
         world.join_all(joining);
         world.settle();
-        assert_eq!(world.assignments_per_worker(WorkKind::QuerySegment), *want, "{name}");
+        assert_eq!(
+            world.assignments_per_worker(WorkKind::QuerySegment),
+            *want,
+            "{name}"
+        );
         world.now_ms += 10_000;
         assert_eq!(world.settle(), 0, "{name}: no moves remain once balanced");
     }

@@ -82,7 +82,9 @@ impl Context<'_> {
                 match (serves.filter(is_other_replica), replica) {
                     (Some(serves), _) => Some(Obstacle::Serves(serves)),
                     (None, None) => Some(Obstacle::Group),
-                    (None, Some(replica)) => Some(replica).filter(is_other_replica).map(Obstacle::ReservedFor),
+                    (None, Some(replica)) => {
+                        Some(replica).filter(is_other_replica).map(Obstacle::ReservedFor)
+                    }
                 }
             }
             ReplicaSplit::Deferred => Some(Obstacle::Deferred),

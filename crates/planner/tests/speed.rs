@@ -242,7 +242,10 @@ fn planning_cost_on_a_large_state() {
     let segment_count = image.worker(dying).unwrap().load(WorkKind::QuerySegment).count;
     drop(image);
     world.apply(&Command::from(CloseSession { session, epoch }));
-    println!("a node with {segment_count} segments dies: {:.1?}", world.settle());
+    println!(
+        "a node with {segment_count} segments dies: {:.1?}",
+        world.settle()
+    );
     assert_eq!(
         world
             .machine

@@ -459,8 +459,14 @@ mod tests {
     #[test]
     fn invalid_writes_are_rejected() {
         let cases: Vec<(&str, Vec<Step>)> = vec![
-            ("index gap", vec![Append(entries(1, 0..2)), Append(entries(1, 3..4))]),
-            ("a gap in one append", vec![Append(vec![entry(1, 0), entry(1, 2)])]),
+            (
+                "index gap",
+                vec![Append(entries(1, 0..2)), Append(entries(1, 3..4))],
+            ),
+            (
+                "a gap in one append",
+                vec![Append(vec![entry(1, 0), entry(1, 2)])],
+            ),
             (
                 "a term that goes back",
                 vec![Append(entries(2, 0..2)), Append(entries(1, 2..3))],

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_state::{FixedKey, Inconsistency, TableTag};
 
 use super::checkpoint::CHECKPOINTS;
-use super::segment_tables::{DROPPED, DataSize, GROWING, OPEN, SIZES, dropped_key, growing_key, open_key};
 use super::segment::SEGMENTS;
+use super::segment_tables::{DROPPED, DataSize, GROWING, OPEN, SIZES, dropped_key, growing_key, open_key};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 
 #[derive(Default)]

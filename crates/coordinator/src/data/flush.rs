@@ -7,8 +7,8 @@ use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::command::DataReply;
-use super::segment_tables;
 use super::segment::{self, Segment};
+use super::segment_tables;
 use crate::catalog::collection;
 use crate::catalog::collection::check_exists;
 use crate::object_id::{CollectionId, SegmentId};
@@ -70,7 +70,9 @@ pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
 
 /// Seals all growing segments of a collection, or starts a background job if there are more than `at_once`.
 fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
-    let growing: Vec<_> = segment_tables::all_growing(txn, collection).take(at_once + 1).collect();
+    let growing: Vec<_> = segment_tables::all_growing(txn, collection)
+        .take(at_once + 1)
+        .collect();
     if growing.len() > at_once {
         let last_id = txn.counters.last_id;
         job::begin(txn, JobKind::SealSegments, collection, last_id);

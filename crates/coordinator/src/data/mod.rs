@@ -13,11 +13,11 @@ pub(crate) mod binlog;
 pub(crate) mod checkpoint;
 
 pub(crate) mod command;
-pub(crate) mod segment_tables;
 pub(crate) mod event;
 pub(crate) mod flush;
 pub(crate) mod read;
 pub(crate) mod segment;
+pub(crate) mod segment_tables;
 pub(crate) mod stored;
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,8 @@ use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule, truncated};
 use quorate_types::LogTime;
 
 use super::checkpoint::{self, CHECKPOINTS, Checkpoint};
-use super::derived::{self, DataSize, GROWING, SIZES, purge_cutoff};
 use super::segment::{self, SEGMENTS, Segment};
+use super::segment_tables::{self, DataSize, GROWING, SIZES, purge_cutoff};
 use crate::catalog::collection::check_exists;
 use crate::catalog::collection::{self, Collection};
 use crate::catalog::partition;

@@ -142,7 +142,12 @@ mod tests {
                 create_alias("a", "books"),
                 "AliasCreated",
             ),
-            ("repeated create", setup(), create_alias("a", "books"), "AliasCreated"),
+            (
+                "repeated create",
+                setup(),
+                create_alias("a", "books"),
+                "AliasCreated",
+            ),
             (
                 "alias of another collection",
                 setup(),
@@ -180,7 +185,12 @@ mod tests {
                 "the alias name \"a-b\" may contain only letters, digits and underscores",
             ),
             ("moved", setup(), alter("a", "films"), "AliasAltered"),
-            ("moved to same target", setup(), alter("a", "books"), "AliasAltered"),
+            (
+                "moved to same target",
+                setup(),
+                alter("a", "books"),
+                "AliasAltered",
+            ),
             (
                 "moving a missing alias",
                 setup(),
@@ -193,7 +203,12 @@ mod tests {
                 alter("a", "maps"),
                 "there is no collection \"maps\" in database \"default\"",
             ),
-            ("dropped", setup(), drop("", "a"), "AliasDropped { existed: true }"),
+            (
+                "dropped",
+                setup(),
+                drop("", "a"),
+                "AliasDropped { existed: true }",
+            ),
             (
                 "dropping a missing alias",
                 setup(),
@@ -228,7 +243,10 @@ mod tests {
         }
         let aliases = |log: &Log, name: &str| {
             let image = log.image();
-            image.describe_collection("", name).expect("the object exists").aliases
+            image
+                .describe_collection("", name)
+                .expect("the object exists")
+                .aliases
         };
         assert_eq!(aliases(&log, "a"), ["a", "z"]);
         assert!(log.apply(&alter("z", "films")).is_ok());

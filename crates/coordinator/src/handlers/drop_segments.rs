@@ -10,9 +10,9 @@ use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 use super::segment_event;
 use crate::catalog::collection::check_exists;
 use crate::data::command::DataReply;
-use crate::data::segment_tables::purge_cutoff;
 use crate::data::event::SegmentEvent;
 use crate::data::segment::{self, Segment};
+use crate::data::segment_tables::purge_cutoff;
 use crate::data::{self, flush};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -64,7 +64,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Opti
         Some(partition) => (JobKind::DropPartitionSegments, partition.0),
         None => (JobKind::DropCollectionSegments, 0),
     };
-    job::begin(txn, kind, collection, part);
+    job::begin(txn, kind, collection, partition_id);
 }
 
 /// Drops the next segment after `after`, in a collection or one of its partitions. Returns the id to continue

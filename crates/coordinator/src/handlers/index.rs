@@ -102,7 +102,7 @@ pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     let indexes = definition::of_collection(txn, collection);
     for index in &indexes {
         INDEXES.delete(txn, (collection, index.id));
-        job::cancel_build_job(txn, JobKind::BuildIndex, index.collection, index.id.0);
+        job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
     }
     if !indexes.is_empty() {
         job::begin(txn, JobKind::RemoveIndex, collection, build::ALL.0);

@@ -11,7 +11,7 @@ use crate::data::segment;
 use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
 use crate::query::command::{LoadCollection, QueryReply, ReleaseCollection, TransferReplicas};
 use crate::query::group::{self, DEFAULT_RESOURCE_GROUP};
-use crate::query::handoff::{channel_work, stop_serving, serve};
+use crate::query::handoff::{channel_work, serve, stop_serving};
 use crate::query::load;
 use crate::query::load::{LOADS, Load, QueryReplica};
 use crate::query::partitions::LoadedPartitions;

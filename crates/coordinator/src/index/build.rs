@@ -260,7 +260,8 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, results:
 /// All results, ordered by collection and segment.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Results)> + use<'_, R> {
     RESULTS.scan(rows, RESULTS.start(), None).map(|(key, results)| {
-        let (collection, _) = CollectionId::read(&key[1..]).expect("a results key starts with a collection id");
+        let (collection, _) =
+            CollectionId::read(&key[1..]).expect("a results key starts with a collection id");
         (collection, results)
     })
 }

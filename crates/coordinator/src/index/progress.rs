@@ -233,6 +233,10 @@ fn segment_of_key(key: &[u8]) -> Option<SegmentId> {
 }
 
 /// The build results of a segment, in order of index id.
-pub(crate) fn results(metadata: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
+pub(crate) fn results(
+    metadata: &impl Rows,
+    collection: CollectionId,
+    segment: SegmentId,
+) -> Vec<IndexResult> {
     build::results(metadata, collection, segment)
 }

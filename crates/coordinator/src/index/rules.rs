@@ -267,7 +267,9 @@ pub(crate) fn check(
     if let Some(missing) = kind.required.iter().find(|key| !params.contains_key(**key)) {
         return Err(invalid(missing, IndexRule::MissingParameter));
     }
-    let subvectors = params.get("m").and_then(|subvectors| subvectors.parse::<u32>().ok());
+    let subvectors = params
+        .get("m")
+        .and_then(|subvectors| subvectors.parse::<u32>().ok());
     if subvectors.is_some_and(|subvectors| !field.dimension.is_multiple_of(subvectors)) {
         return Err(invalid("m", IndexRule::Divisor));
     }
@@ -354,7 +356,8 @@ mod tests {
             AutoIndex, BinFlat, BinIvfFlat, Bitmap, DiskAnn, Flat, Hnsw, Inverted, IvfFlat, IvfPq, IvfSq8,
             Scann, SparseInverted, SparseWand, StlSort, Trie,
         };
-        const UNSUPPORTED: &str = "the index is not valid, \"f\": this index type does not support this field";
+        const UNSUPPORTED: &str =
+            "the index is not valid, \"f\": this index type does not support this field";
         let with_metric = |metric: &str| format!("Some({metric})");
         let named = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
         type Pairs<'a> = &'a [(&'a str, &'a str)];

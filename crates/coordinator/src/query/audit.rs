@@ -85,7 +85,10 @@ impl QueryAudit {
         let has_default = self.groups.contains_key(DEFAULT_RESOURCE_GROUP);
         if !counted.into_iter().eq(stored)
             || has_default != (counters.feature_level >= feature::WORK)
-            || !self.transfer_targets.iter().all(|name| self.groups.contains_key(name))
+            || !self
+                .transfer_targets
+                .iter()
+                .all(|name| self.groups.contains_key(name))
         {
             return inconsistent("the resource groups; group count", self.groups.len() as u64);
         }

@@ -267,7 +267,9 @@ pub(crate) fn is_covered(
     let channel = channel_work(collection, replica, segment.shard);
     let has_leader = live.server(rows, channel).is_some();
     let mut is_served = |id: &SegmentId| {
-        let is_held = live.server(rows, segment_work(collection, replica, *id)).is_some();
+        let is_held = live
+            .server(rows, segment_work(collection, replica, *id))
+            .is_some();
         is_held || (has_leader && is_served_by_leader(rows, collection, replica, *id))
     };
     if handoff.waits() {

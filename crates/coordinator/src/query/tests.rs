@@ -217,7 +217,12 @@ fn resource_groups_are_created_and_dropped_when_empty() {
     let not_empty = "the resource group \"g\" still has nodes or replicas; transfer them first";
     let load_in_group = || load_with(|load| load.resource_groups = vec!["g".into()]);
     check(vec![
-        ("new group", vec![], create_group("g"), "Query(ResourceGroupCreated)"),
+        (
+            "new group",
+            vec![],
+            create_group("g"),
+            "Query(ResourceGroupCreated)",
+        ),
         (
             "a name that is taken",
             group(),
@@ -283,7 +288,11 @@ fn resource_groups_are_created_and_dropped_when_empty() {
         ),
         (
             "dropping a group after its replica left",
-            with(vec![create("books"), load_in_group(), transfer_replicas("g", "", 1)]),
+            with(vec![
+                create("books"),
+                load_in_group(),
+                transfer_replicas("g", "", 1),
+            ]),
             drop_group("g"),
             "Query(ResourceGroupDropped { existed: true })",
         ),

@@ -4,9 +4,9 @@ use quorate_state::{Page, PageRequest};
 use quorate_types::LogTime;
 
 use crate::data;
-use crate::data::segment_tables::DataSize;
 use crate::data::read::{Channel, SegmentFilter};
 use crate::data::segment::{self, Segment};
+use crate::data::segment_tables::DataSize;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::state::CoordinatorState;

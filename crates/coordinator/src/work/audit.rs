@@ -68,7 +68,10 @@ impl WorkAudit {
                 unassigned.push(UNASSIGNED.key(queue_key(*work, work_state)));
             }
             if work_state.can_be_deleted() {
-                return object("an undeleted obsolete work item of collection", work.collection().0);
+                return object(
+                    "an undeleted obsolete work item of collection",
+                    work.collection().0,
+                );
             }
         }
         if let Some(((worker, _), _)) = self.assignments.first_key_value() {

@@ -189,7 +189,11 @@ mod tests {
     }
 
     fn assign(from: Option<WorkerId>, to: WorkerId) -> impl Fn(&mut WorkState) {
-        move |work_state| work_state.assign(from, to, LogTime(7)).expect("the move is valid")
+        move |work_state| {
+            work_state
+                .assign(from, to, LogTime(7))
+                .expect("the move is valid")
+        }
     }
 
     #[test]
@@ -236,7 +240,9 @@ mod tests {
             ),
             (
                 "revived before A released the item",
-                vec![|s| assign(None, A)(s), |s| s.retire(true), |s| s.revive(LogTime(9))],
+                vec![|s| assign(None, A)(s), |s| s.retire(true), |s| {
+                    s.revive(LogTime(9))
+                }],
                 "1",
             ),
             (
@@ -308,11 +314,20 @@ mod tests {
             work_state.assign(None, B, LogTime(0)).is_err(),
             "the item is already assigned"
         );
-        assert!(work_state.assign(Some(A), A, LogTime(0)).is_err(), "A already holds the item");
+        assert!(
+            work_state.assign(Some(A), A, LogTime(0)).is_err(),
+            "A already holds the item"
+        );
         assign(Some(A), B)(&mut work_state);
-        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "the item is already moving");
+        assert!(
+            work_state.assign(Some(A), C, LogTime(0)).is_err(),
+            "the item is already moving"
+        );
         work_state.retire(false);
-        assert!(work_state.assign(Some(A), C, LogTime(0)).is_err(), "the item is retired");
+        assert!(
+            work_state.assign(Some(A), C, LogTime(0)).is_err(),
+            "the item is retired"
+        );
     }
 
     #[test]

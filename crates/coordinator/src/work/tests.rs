@@ -266,7 +266,9 @@ fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
 fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
     let drain = |worker, draining| Command::Work(WorkCommand::Drain { worker, draining });
     let mut log = two_nodes_and_a_collection();
-    let query_node = log.apply(&open_session(WorkerKind::QueryNode, "q")).expect("opened");
+    let query_node = log
+        .apply(&open_session(WorkerKind::QueryNode, "q"))
+        .expect("opened");
     let Reply::SessionOpened { session, .. } = query_node else {
         panic!("opens a session");
     };
@@ -284,7 +286,11 @@ fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
             rejected,
         ),
         ("drain", drain(A, true), "Drained"),
-        ("assign to a draining worker", assign_channel(0, None, A), rejected),
+        (
+            "assign to a draining worker",
+            assign_channel(0, None, A),
+            rejected,
+        ),
         ("resume", drain(A, false), "Drained"),
         ("assign after resuming", assign_channel(0, None, A), accepted),
         (

@@ -85,9 +85,9 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut
             }
             (None, _) => worker::add_load(txn, worker, kind, after.weight),
         }
-        let (held_epoch, held_generation) = existing
-            .as_ref()
-            .map_or((Epoch(0), 0), |existing| (existing.held_epoch, existing.held_generation));
+        let (held_epoch, held_generation) = existing.as_ref().map_or((Epoch(0), 0), |existing| {
+            (existing.held_epoch, existing.held_generation)
+        });
         let assignment = Assignment {
             work,
             release,

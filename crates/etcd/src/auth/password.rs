@@ -224,7 +224,9 @@ mod tests {
             assert_ne!(stored, again, "each hash has a different salt");
             let longer = format!("{password}x");
             for (tried, want) in [(password, true), ("é", false), (longer.as_str(), false)] {
-                let is_correct = passwords.verify(tried.to_owned(), stored.clone(), deadline()).await;
+                let is_correct = passwords
+                    .verify(tried.to_owned(), stored.clone(), deadline())
+                    .await;
                 assert_eq!(is_correct, Ok(want), "{tried:?} for {password:?}");
             }
         }

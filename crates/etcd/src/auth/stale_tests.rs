@@ -151,16 +151,25 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     kv.range(short_timeout)
         .await
         .expect_err("a leader may still turn up");
-    kv.range(serializable("")).await.expect("readable without a root user");
+    kv.range(serializable(""))
+        .await
+        .expect("readable without a root user");
     assert!(began.elapsed() >= FALLBACK_AFTER);
     let began = Instant::now();
-    kv.range(serializable("")).await.expect("readable without a root user");
+    kv.range(serializable(""))
+        .await
+        .expect("readable without a root user");
     assert!(began.elapsed() < FALLBACK_AFTER, "only the first request waits");
-    call(&kv.replica, "HashKV").await.expect("readable without a root user");
+    call(&kv.replica, "HashKV")
+        .await
+        .expect("readable without a root user");
 
     kv.replica.recover();
     enable_auth(&kv.replica);
     kv.replica.fail_without_leader();
-    let status = kv.range(serializable("root")).await.expect_err("no leader confirms the state");
+    let status = kv
+        .range(serializable("root"))
+        .await
+        .expect_err("no leader confirms the state");
     assert_eq!(status.message(), "etcdserver: no leader");
 }

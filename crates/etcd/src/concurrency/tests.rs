@@ -217,7 +217,11 @@ async fn a_lock_needs_permission_for_its_keys() {
     }
     let image = fixture.replica.image();
     assert_eq!(image.kv_revision().0, 1, "nothing was written");
-    assert_eq!(image.kv_leases().iter().count(), 2, "no lease granted for a waiter remains");
+    assert_eq!(
+        image.kv_leases().iter().count(),
+        2,
+        "no lease granted for a waiter remains"
+    );
 
     acquired(lock_as("root", "b", 1).await.unwrap());
     let second = lock_as("one", "b", 2);

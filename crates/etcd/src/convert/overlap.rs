@@ -137,8 +137,16 @@ mod tests {
             ("put and delete", vec![put("a"), delete("a", "")], duplicate),
             ("delete and put", vec![delete("a", ""), put("a")], duplicate),
             ("a delete of another key", vec![delete("a", ""), put("a0")], ok),
-            ("a put in a deleted range", vec![delete("a", "c"), put("b")], duplicate),
-            ("a put at the range's start", vec![delete("a", "c"), put("a")], duplicate),
+            (
+                "a put in a deleted range",
+                vec![delete("a", "c"), put("b")],
+                duplicate,
+            ),
+            (
+                "a put at the range's start",
+                vec![delete("a", "c"), put("a")],
+                duplicate,
+            ),
             ("a put at the exclusive end", vec![delete("a", "c"), put("c")], ok),
             ("a put before the range", vec![delete("b", "c"), put("a")], ok),
             ("an empty range", vec![delete("c", "a"), put("b"), put("c")], ok),

@@ -191,9 +191,21 @@ fn transactions_are_checked_as_etcd_checks_them() {
         ("nothing", TxnRequest::default(), Ok(())),
         ("128 compares", compares(128), Ok(())),
         ("129 compares", compares(129), too_many_ops),
-        ("128 operations in each branch", txn_request(ops(128), ops(128)), Ok(())),
-        ("129 success operations", txn_request(ops(129), vec![]), too_many_ops),
-        ("129 failure operations", txn_request(vec![], ops(129)), too_many_ops),
+        (
+            "128 operations in each branch",
+            txn_request(ops(128), ops(128)),
+            Ok(()),
+        ),
+        (
+            "129 success operations",
+            txn_request(ops(129), vec![]),
+            too_many_ops,
+        ),
+        (
+            "129 failure operations",
+            txn_request(vec![], ops(129)),
+            too_many_ops,
+        ),
         (
             "a compare without a key",
             TxnRequest {
@@ -315,7 +327,10 @@ fn the_size_of_a_transaction_is_checked_last() {
         op(Request::RequestPut(request))
     };
     let distinct_keys = txn_request(vec![large("a"), large("b")], vec![]);
-    assert_eq!(txn(distinct_keys, Limits::DEFAULT).map(drop), Err(Invalid::TooLarge));
+    assert_eq!(
+        txn(distinct_keys, Limits::DEFAULT).map(drop),
+        Err(Invalid::TooLarge)
+    );
     let twice = txn_request(vec![large("a"), large("a")], vec![]);
     assert_eq!(txn(twice, Limits::DEFAULT).map(drop), Err(Invalid::DuplicateKey));
 }

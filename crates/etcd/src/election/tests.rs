@@ -106,7 +106,10 @@ fn unknown_code_error(text: &str) -> (Code, String) {
 #[tokio::test]
 async fn candidates_lead_one_after_the_other() {
     let fixture = Fixture::with_leases(&[1, 2]);
-    assert_eq!(error_of(leader(&fixture).await), unknown_code_error("election: no leader"));
+    assert_eq!(
+        error_of(leader(&fixture).await),
+        unknown_code_error("election: no leader")
+    );
     let (revision, first) = elected(spawn_campaign(&fixture, 1, "a")).await;
     assert_eq!((revision, &first), (2, &key(1, 2)));
     let second = spawn_campaign(&fixture, 2, "b");
@@ -114,7 +117,10 @@ async fn candidates_lead_one_after_the_other() {
     assert_eq!(leader(&fixture).await.unwrap(), expected(3, "e/1=a@2"));
     assert_eq!(proclaim(&fixture, &first, "c").await.unwrap(), 4);
     yield_now().await;
-    assert!(!second.is_finished(), "a proclamation does not elect the second candidate");
+    assert!(
+        !second.is_finished(),
+        "a proclamation does not elect the second candidate"
+    );
     // Campaigning again with another value proclaims that value.
     assert_eq!(elected(spawn_campaign(&fixture, 1, "d")).await, (4, key(1, 2)));
     assert_eq!(leader(&fixture).await.unwrap(), expected(5, "e/1=d@5"));

@@ -96,7 +96,10 @@ impl Encoded {
                     deleted: signed(deleted),
                     prev_kvs: Vec::new(),
                 };
-                (OP_DELETE, Self::of(&without_rows).with_rows(DELETE_PREV_KVS, before))
+                (
+                    OP_DELETE,
+                    Self::of(&without_rows).with_rows(DELETE_PREV_KVS, before),
+                )
             }
             KvResultKind::Txn(nested) => (OP_TXN, Self::txn(ResponseHeader::default(), nested)),
         }

@@ -243,9 +243,21 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
             },
             true,
         ),
-        (RangeRequest { revision: 2, ..all_keys() }, true),
+        (
+            RangeRequest {
+                revision: 2,
+                ..all_keys()
+            },
+            true,
+        ),
         (few_keys(), false),
-        (RangeRequest { revision: 2, ..few_keys() }, false),
+        (
+            RangeRequest {
+                revision: 2,
+                ..few_keys()
+            },
+            false,
+        ),
     ];
     for (range, waits) in cases {
         let read = kv.range(Request::new(range.clone())).now_or_never();

@@ -312,7 +312,11 @@ mod tests {
 
         let mut again = bindings_after(&[Begin(1, 7), ClientCloses(1, 7, 2), Begin(1, 7)]);
         again.sweep(secs(100));
-        assert_eq!(again.last_renewals().count(), 1, "a reopened stream keeps its binding");
+        assert_eq!(
+            again.last_renewals().count(),
+            1,
+            "a reopened stream keeps its binding"
+        );
     }
 
     #[test]

@@ -75,7 +75,12 @@ mod tests {
             ("four of seven", 7, &[0, 0, 0, 0], &[(4, true)]),
             ("four of eight", 8, &[0, 0, 0, 0], &[(4, false)]),
             ("a hundred of a thousand", 1_000, &[0; 100], &[(100, false)]),
-            ("each break in a separate window", 4, &[0, 101, 202, 303], &[(1, false); 4]),
+            (
+                "each break in a separate window",
+                4,
+                &[0, 101, 202, 303],
+                &[(1, false); 4],
+            ),
             (
                 "three breaks, then four in the next window",
                 10,

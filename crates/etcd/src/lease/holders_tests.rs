@@ -196,7 +196,11 @@ async fn a_burst_of_broken_connections_is_not_reported() {
         }
         sleep(ms(500)).await;
         assert_eq!(fixture.reported().len(), want);
-        assert_eq!(fixture.replica.holder_events().1, broken_count - want, "leases left to their TTL");
+        assert_eq!(
+            fixture.replica.holder_events().1,
+            broken_count - want,
+            "leases left to their TTL"
+        );
         drop((streams, still_open));
     }
 }

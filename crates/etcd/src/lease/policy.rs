@@ -157,7 +157,11 @@ mod tests {
                 capped(1),
                 Some("lease.ttl_max_s: 1 is out of range; use 2 to"),
             ),
-            ("a TTL cap of zero", capped(0), Some("lease.ttl_max_s: 0 is out of range")),
+            (
+                "a TTL cap of zero",
+                capped(0),
+                Some("lease.ttl_max_s: 0 is out of range"),
+            ),
         ];
         for (name, policy, want) in cases {
             let message = policy.checked().err().map(|error| error.to_string());

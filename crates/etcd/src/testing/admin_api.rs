@@ -68,7 +68,10 @@ impl AdminApi for TestReplica {
     }
 
     async fn change_members(&self, change: MemberChange, _: Instant) -> Result<Membership, MemberError> {
-        assert!(change.force, "etcd's changes must be forced, to allow an even number of voters");
+        assert!(
+            change.force,
+            "etcd's changes must be forced, to allow an even number of voters"
+        );
         self.with(|inner| {
             let cluster = &mut inner.cluster;
             if let Some(error) = &cluster.change_error {
@@ -114,7 +117,12 @@ impl AdminApi for TestReplica {
 
     async fn snapshot(&self, _: Instant) -> Result<SnapshotFile, Unavailable> {
         self.with_available(|inner| SnapshotFile {
-            bytes: inner.cluster.snapshot_chunks.iter().map(|chunk| chunk.len() as u64).sum(),
+            bytes: inner
+                .cluster
+                .snapshot_chunks
+                .iter()
+                .map(|chunk| chunk.len() as u64)
+                .sum(),
             chunks: Box::new(inner.cluster.snapshot_chunks.clone().into_iter()),
         })
     }

@@ -141,7 +141,11 @@ fn transactions_need_permission_for_every_operation() {
             txn_of(vec![get("y", "\0")]),
             [false, true, true, false],
         ),
-        ("get past the readable key", txn_of(vec![get("k", "\0")]), [false; 4]),
+        (
+            "get past the readable key",
+            txn_of(vec![get("k", "\0")]),
+            [false; 4],
+        ),
         (
             "delete",
             txn_of(vec![delete("a", "m", false)]),
@@ -157,7 +161,11 @@ fn transactions_need_permission_for_every_operation() {
             txn_of(vec![delete("j", "l", true)]),
             [false; 4],
         ),
-        ("delete too wide", txn_of(vec![delete("a", "\0", false)]), [false; 4]),
+        (
+            "delete too wide",
+            txn_of(vec![delete("a", "\0", false)]),
+            [false; 4],
+        ),
         ("compare", compares("x", "y"), [false, true, true, false]),
         ("compare an unreadable range", compares("w", "y"), [false; 4]),
         (
@@ -165,7 +173,11 @@ fn transactions_need_permission_for_every_operation() {
             on_failure(KvOp::Put(put("k"))),
             [true, false, true, false],
         ),
-        ("nested put of an unwritable key", nested(put_txn(put("z"))), [false; 4]),
+        (
+            "nested put of an unwritable key",
+            nested(put_txn(put("z"))),
+            [false; 4],
+        ),
         (
             "nested put of a writable key",
             nested(put_txn(put("k"))),

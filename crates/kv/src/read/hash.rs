@@ -178,7 +178,11 @@ mod tests {
             delete(&mut store, "a");
             for revision in compacted..=7 {
                 let want = hashes[usize::try_from(revision).expect("small") - 1];
-                assert_eq!(hash_at(&store, revision), want, "{revision}, compacted {compacted}");
+                assert_eq!(
+                    hash_at(&store, revision),
+                    want,
+                    "{revision}, compacted {compacted}"
+                );
                 let hash = store.hash(revision).expect("a readable revision");
                 assert_eq!(
                     (hash.revision().0, hash.compacted().0),

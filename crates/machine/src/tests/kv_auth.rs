@@ -273,7 +273,11 @@ fn internal_commands_need_no_permission() {
             .is_ok()
     );
     assert_eq!(image(&log).kv_lease(1), None);
-    assert_eq!(image(&log).kv_revision(), Revision(3), "the leased key is deleted");
+    assert_eq!(
+        image(&log).kv_revision(),
+        Revision(3),
+        "the leased key is deleted"
+    );
     assert!(
         log.apply(&Command::Kv(KvCommand::Compact { revision: 3 }))
             .is_ok()
@@ -297,7 +301,10 @@ fn root_is_protected_while_auth_is_enabled() {
             "{case}"
         );
     }
-    assert!(log.apply(&root(enable_auth(2))).is_ok(), "enabling again is a no-op");
+    assert!(
+        log.apply(&root(enable_auth(2))).is_ok(),
+        "enabling again is a no-op"
+    );
     let secret = |log: &Log| image(log).kv_auth().secret().cloned();
     assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![1; 32]))));
     assert!(log.apply(&root(KvAuthChange::Disable)).is_ok());
@@ -325,8 +332,15 @@ fn permissions_are_checked_when_a_command_is_applied() {
         let case = format!("{change:?}");
         let mut log = enabled();
         assert!(log.apply(&as_user("ann", 7, put("k"))).is_ok());
-        assert!(log.apply(&as_user("root", 7, Command::from(change))).is_ok(), "{case}");
-        assert_eq!(log.apply(&as_user("ann", 7, put("k"))), Err(rule.into()), "{case}");
+        assert!(
+            log.apply(&as_user("root", 7, Command::from(change))).is_ok(),
+            "{case}"
+        );
+        assert_eq!(
+            log.apply(&as_user("ann", 7, put("k"))),
+            Err(rule.into()),
+            "{case}"
+        );
     }
 }
 

@@ -150,21 +150,29 @@ impl Runner {
         let image = self.machine.image();
         let database = call.text("db");
         match call.name.as_str() {
-            "describe-collection" => result_line(image
-                .describe_collection(&database, &call.arg(0))
-                .map(|c| show::collection(&c))),
-            "describe-alias" => result_line(image
-                .describe_alias(&database, &call.arg(0))
-                .map(|alias| show::alias(&alias))),
-            "describe-partition" => result_line(image
-                .describe_partition(&database, &call.arg(0), &call.arg(1))
-                .map(|partition| show::partition(&partition))),
+            "describe-collection" => result_line(
+                image
+                    .describe_collection(&database, &call.arg(0))
+                    .map(|c| show::collection(&c)),
+            ),
+            "describe-alias" => result_line(
+                image
+                    .describe_alias(&database, &call.arg(0))
+                    .map(|alias| show::alias(&alias)),
+            ),
+            "describe-partition" => result_line(
+                image
+                    .describe_partition(&database, &call.arg(0), &call.arg(1))
+                    .map(|partition| show::partition(&partition)),
+            ),
             "has-database" => vec![format!("= {}", image.has_database(&call.arg(0)))],
             "has-alias" => vec![format!("= {}", image.has_alias(&database, &call.arg(0)))],
             "has-collection" => vec![format!("= {}", image.has_collection(&database, &call.arg(0)))],
-            "has-partition" => result_line(image
-                .has_partition(&database, &call.arg(0), &call.arg(1))
-                .map(|has| has.to_string())),
+            "has-partition" => result_line(
+                image
+                    .has_partition(&database, &call.arg(0), &call.arg(1))
+                    .map(|has| has.to_string()),
+            ),
             "list-databases" => self.page(image.list_databases(&self.page_request(call)), show::database),
             "list-collections" => self.page(
                 image.list_collections(&database, &self.page_request(call)),

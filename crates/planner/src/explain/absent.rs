@@ -90,7 +90,8 @@ fn who_serves(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId)
         return unserved("partition", "load --partition");
     }
     if !segment.state.is_open() {
-        let sentence = "Its collection or partition was just loaded, and the segment has not been scheduled yet.";
+        let sentence =
+            "Its collection or partition was just loaded, and the segment has not been scheduled yet.";
         return vec![sentence.to_owned()];
     }
     let shard = Work::QueryChannel {

@@ -158,7 +158,11 @@ fn explain_retiring(context: &Context<'_>, work_state: &WorkState) -> Vec<String
     )]
 }
 
-fn explain_unassigned(context: &mut Context<'_>, work: Work, work_state: &WorkState) -> (AssignmentState, Vec<String>) {
+fn explain_unassigned(
+    context: &mut Context<'_>,
+    work: Work,
+    work_state: &WorkState,
+) -> (AssignmentState, Vec<String>) {
     // A segment's rows may still be served, by its shard leader.
     let no_holder = match work.kind() {
         WorkKind::QuerySegment => "No query node has loaded the segment",

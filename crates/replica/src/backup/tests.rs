@@ -175,7 +175,11 @@ fn an_invalid_backup_gives_a_one_line_error() {
             file_of(good(), [head(&[7; 16]), head(&[7; 16])]),
             "does not belong there",
         ),
-        ("no cluster", file_of(good(), with_id(b"7")), "it has no cluster id"),
+        (
+            "no cluster",
+            file_of(good(), with_id(b"7")),
+            "it has no cluster id",
+        ),
         (
             "another log position",
             file_of(header(Some(at(8))), with_id(&[7; 16])),

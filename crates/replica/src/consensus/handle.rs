@@ -311,7 +311,12 @@ mod tests {
         let cases = [
             ("own entry committed", vote(Term(4), me, true), at(4, 1), true),
             ("not yet elected", vote(Term(4), me, false), at(4, 1), false),
-            ("an earlier term's entry", vote(Term(4), me, true), at(3, 1), false),
+            (
+                "an earlier term's entry",
+                vote(Term(4), me, true),
+                at(3, 1),
+                false,
+            ),
             ("another node's entry", vote(Term(4), me, true), at(4, 2), false),
             ("nothing committed", vote(Term(4), me, true), None, false),
             ("node 2 leads", vote(Term(4), NodeId(2), true), at(4, 2), false),

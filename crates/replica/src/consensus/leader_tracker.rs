@@ -381,7 +381,12 @@ mod tests {
         let cases = [
             ("nothing was seen", None, None, ChangeReason::Timeout),
             ("the leader crashed", None, Some(old), ChangeReason::Crash),
-            ("an older leader crashed", None, Some(older), ChangeReason::Timeout),
+            (
+                "an older leader crashed",
+                None,
+                Some(older),
+                ChangeReason::Timeout,
+            ),
             ("transfer to the winner", Some(2), None, ChangeReason::Transfer),
             ("transfer, then exit", Some(2), Some(old), ChangeReason::Transfer),
             (

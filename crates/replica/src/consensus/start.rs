@@ -123,7 +123,11 @@ impl Setup<'_> {
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
         let tasks = self.tasks;
-        tasks.spawn(log_size::cut_by_bytes(raft.clone(), log_parts, tasks.stop_token()));
+        tasks.spawn(log_size::cut_by_bytes(
+            raft.clone(),
+            log_parts,
+            tasks.stop_token(),
+        ));
         let keep = self.snapshot.keep;
         tasks.spawn(log_size::cut_by_entries(raft.clone(), keep, tasks.stop_token()));
         tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop_token()));

@@ -58,11 +58,11 @@ impl Start {
             boot: self.boot,
             feature_level_max: FEATURE_LEVEL_MAX,
         };
-        let (formation, network) = (
-            Arc::clone(&self.inner.formation),
-            Arc::clone(&self.host.network),
+        let (formation, network) = (Arc::clone(&self.inner.formation), Arc::clone(&self.host.network));
+        let (faults, stop) = (
+            self.inner.faults.clone(),
+            self.inner.background_tasks.stop_token(),
         );
-        let (faults, stop) = (self.inner.faults.clone(), self.inner.background_tasks.stop_token());
         self.inner.background_tasks.spawn(async move {
             tokio::select! {
                 Some(fault) = formation.check_peers_cluster(identity.cluster, &network) => faults.raise(fault),

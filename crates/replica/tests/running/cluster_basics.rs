@@ -423,7 +423,10 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     group.crash(leader);
     let next = group.leader().await;
     let sessions = group.replica(next).sessions().unwrap();
-    let renewed = sessions.renew(grant.session, grant.epoch, in_30s()).await.unwrap();
+    let renewed = sessions
+        .renew(grant.session, grant.epoch, in_30s())
+        .await
+        .unwrap();
     assert_eq!(
         renewed.unwrap(),
         grant,

@@ -7,7 +7,7 @@ use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{put, in_30s, until};
+use crate::harness::{in_30s, put, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 

@@ -219,7 +219,11 @@ async fn reads_at_a_follower_are_never_stale() {
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for number in 0..100 {
         let written = group.propose(leader, ids()).await;
-        let decided = group.replica(leader).propose(&ids(), None, in_30s()).await.unwrap();
+        let decided = group
+            .replica(leader)
+            .propose(&ids(), None, in_30s())
+            .await
+            .unwrap();
         assert!(first_id(written) < first_id(decided.outcome));
         let reads = followers.map(|follower| group.replica(follower).read_anywhere(in_30s()));
         for image in join_all(reads).await {
@@ -233,7 +237,11 @@ async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let follower = (leader + 1) % 3;
-    let written = group.replica(leader).propose(&ids(), None, in_30s()).await.unwrap();
+    let written = group
+        .replica(leader)
+        .propose(&ids(), None, in_30s())
+        .await
+        .unwrap();
     let reads: Vec<_> = (0..100)
         .map(|_| {
             let replica = group.replica(follower).clone();
@@ -335,7 +343,11 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
     let follower = group.replica((leader + 1) % 3);
     let before = allocate(follower).await;
     group.ahead_ms.store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
-    let moved = group.replica(leader).propose(&ids(), None, in_30s()).await.unwrap();
+    let moved = group
+        .replica(leader)
+        .propose(&ids(), None, in_30s())
+        .await
+        .unwrap();
     assert_eq!(first_id(moved.outcome), before + COUNT);
     let idle = group
         .replica(leader)
@@ -349,7 +361,13 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
         .await
         .unwrap();
     assert_eq!(
-        group.replica(leader).read(in_30s()).await.unwrap().counts().clients,
+        group
+            .replica(leader)
+            .read(in_30s())
+            .await
+            .unwrap()
+            .counts()
+            .clients,
         0
     );
     assert_eq!(allocate(follower).await, before + 2 * COUNT);

@@ -5,7 +5,7 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{Readiness, SnapshotEvery};
 
-use crate::harness::{Group, put, in_30s, until};
+use crate::harness::{Group, in_30s, put, until};
 
 #[tokio::test]
 async fn an_interrupted_snapshot_transfer_resumes() {

@@ -7,7 +7,7 @@ use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
-use crate::harness::{Group, put_command, in_30s, until};
+use crate::harness::{Group, in_30s, put_command, until};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 

@@ -130,7 +130,11 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
         assert!(members.iter().all(|(member, _)| member.node != removed));
         let rest = (leader + 1) % 3;
         let write = Command::from(AllocId { count: 1 });
-        let (outcome, _) = group.replica(rest).propose_anywhere(write, in_30s()).await.unwrap();
+        let (outcome, _) = group
+            .replica(rest)
+            .propose_anywhere(write, in_30s())
+            .await
+            .unwrap();
         assert!(outcome.is_ok(), "the remaining replicas accept writes");
     }
 }

@@ -76,7 +76,12 @@ fn serves_after_voting() -> [bool; 2] {
         let (network, profiles) = (HeldNetwork::new(), [Profile::Zone; 3]);
         let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let (follower, store) = (&replicas[1], &stores[1]);
-        follower.propose_anywhere(GRANT, in_30s()).await.unwrap().0.unwrap();
+        follower
+            .propose_anywhere(GRANT, in_30s())
+            .await
+            .unwrap()
+            .0
+            .unwrap();
         let serves = async || {
             let read = follower.read_anywhere(in_200ms()).await;
             let renewed = follower.renew_kv_lease(LEASE, in_200ms()).await;

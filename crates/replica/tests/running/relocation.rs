@@ -17,7 +17,10 @@ async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<
         }),
         ..MemberChange::default()
     };
-    let members = group.replica(at).change_members_anywhere(&change, in_30s()).await?;
+    let members = group
+        .replica(at)
+        .change_members_anywhere(&change, in_30s())
+        .await?;
     let (member, is_voter) = members.iter().find(|(member, _)| member.node == node).unwrap();
     assert!(is_voter);
     assert_eq!(member.peer_address, listed.peer_address);

@@ -144,7 +144,11 @@ async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
     );
 
     group.ahead_ms.store(2 * YEAR_MS, Ordering::Relaxed);
-    let error = replica.take_timestamps(&[1], in_30s()).await.unwrap().unwrap_err();
+    let error = replica
+        .take_timestamps(&[1], in_30s())
+        .await
+        .unwrap()
+        .unwrap_err();
     assert!(
         matches!(error, NoTimestamps::Clock(ClockApart::Ahead { days: 729..=730 })),
         "{error:?}"

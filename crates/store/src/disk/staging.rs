@@ -222,7 +222,10 @@ mod tests {
         let error = prepare_directory(&root).unwrap_err().to_string();
         assert!(error.contains("was interrupted"), "{error}");
         let new = NewDirectory::begin(&root, &identity(1)).unwrap();
-        assert!(NewDirectory::begin(&root, &identity(1)).is_err(), "root is locked");
+        assert!(
+            NewDirectory::begin(&root, &identity(1)).is_err(),
+            "root is locked"
+        );
         drop(new);
         assert!(!root.join(UNFINISHED).exists(), "drop removes next.tmp");
         fs::create_dir(root.join(UNFINISHED)).unwrap();

@@ -20,7 +20,9 @@ pub(crate) const TESTS: &[Test] = &[
         run(full_for_a_snapshot())
     }),
     ("a_failing_disk_gives_all_calls_one_fault", || run(failing_disk())),
-    ("a_failed_metadata_write_stops_the_store", || run(failing_metadata())),
+    ("a_failed_metadata_write_stops_the_store", || {
+        run(failing_metadata())
+    }),
     ("a_failing_disk_stops_a_store_that_receives_a_snapshot", || {
         run(failing_while_receiving())
     }),

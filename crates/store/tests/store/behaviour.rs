@@ -114,7 +114,11 @@ async fn older_entries_are_read_in_batches(storage: Storage) {
     assert_eq!(read_all(&store).await, all);
     let some = store.read(3, 90, 250).await.unwrap();
     assert_eq!(some, all[3..5], "two entries of 100 bytes stay within 250");
-    assert_eq!(store.read(3, 4, 0).await.unwrap(), all[3..4], "never zero entries");
+    assert_eq!(
+        store.read(3, 4, 0).await.unwrap(),
+        all[3..4],
+        "never zero entries"
+    );
     assert_eq!(store.read(500, 900, 10).await.unwrap(), []);
     store.close().await;
     drop(store);

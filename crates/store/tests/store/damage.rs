@@ -361,7 +361,9 @@ async fn interrupted_first_opening_is_repeated() {
         let dir = dir.path().join(name);
         fs::create_dir_all(dir.join("log")).unwrap();
         fs::write(dir.join("log/r-00_000_000_000_000_000_000.wal"), chunk).unwrap();
-        let store = open(&dir).await.unwrap_or_else(|message| panic!("{name}: {message}"));
+        let store = open(&dir)
+            .await
+            .unwrap_or_else(|message| panic!("{name}: {message}"));
         append(&store, entries(1, 0..3)).await.unwrap();
         store.close().await;
         assert_eq!(

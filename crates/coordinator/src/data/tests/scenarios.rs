@@ -34,7 +34,8 @@ fn rows_are_counted_once_however_often_they_are_reported() {
     // Deletes may still arrive. They raise the version, which a compaction checks.
     let mut deletes = binlog(53, 3);
     deletes.kind = BinlogKind::Delete;
-    log.apply(&save(saved(A, 30, &[deletes], None))).expect("accepted");
+    log.apply(&save(saved(A, 30, &[deletes], None)))
+        .expect("accepted");
     let segment = log.image().segment(BOOKS, A).expect("a segment");
     assert_eq!(
         (segment.version, segment.deleted_rows(), segment.rows),
@@ -139,7 +140,10 @@ fn dropped_segments_are_purged_after_their_retention_time() {
     let dropped = drop_segments(&[SegmentId(7)]);
     assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 1 })");
     assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 0 })");
-    assert!(log.apply(&drop_segments(&[A])).is_err(), "the segment does not exist");
+    assert!(
+        log.apply(&drop_segments(&[A])).is_err(),
+        "the segment does not exist"
+    );
     let purge = Command::Data(DataCommand::PurgeSegments);
     let now = log.image().log_time().0;
     for (at, want) in [(now + DROPPED_SEGMENT_MS - 1, 0), (now + DROPPED_SEGMENT_MS, 1)] {

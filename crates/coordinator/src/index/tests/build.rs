@@ -124,7 +124,10 @@ fn backlog_of_a_new_index_is_scheduled_in_steps_and_after_new_segments() {
     assert_eq!(scenario.tasks(), old.len() + 1);
     let image = scenario.log.image();
     let mut unassigned = image.unassigned_work(WorkKind::IndexTask);
-    assert_eq!(unassigned.next().map(|(_, task)| task), Some(scenario.task(new, index)));
+    assert_eq!(
+        unassigned.next().map(|(_, task)| task),
+        Some(scenario.task(new, index))
+    );
     assert_eq!(
         unassigned.next().map(|(_, task)| task),
         Some(scenario.task(old[0], index))
@@ -158,7 +161,8 @@ fn drops_and_compactions_remove_tasks_and_results() {
                 assert!(scenario.log.apply(&Command::DropCollection(drop)).is_ok());
             }
             _ => scenario.log.change(|txn| {
-                gone.iter().for_each(|segment| data::segment_tables::put(txn, segment));
+                gone.iter()
+                    .for_each(|segment| data::segment_tables::put(txn, segment));
                 if case == "compacted" {
                     txn.next_id();
                     data::segment_tables::put(txn, &output);

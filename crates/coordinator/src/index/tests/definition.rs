@@ -79,7 +79,12 @@ fn field_has_one_index_and_create_is_idempotent() {
             create_index("", |create| create.field = "nothing".into()),
             "the index is not valid, \"nothing\": the collection has no such field",
         ),
-        ("missing collection", vec![], create_index("", |_| ()), no_collection),
+        (
+            "missing collection",
+            vec![],
+            create_index("", |_| ()),
+            no_collection,
+        ),
         (
             "altered",
             indexed(),
@@ -98,8 +103,18 @@ fn field_has_one_index_and_create_is_idempotent() {
             alter_index("vector", &[("mmap.enabled", "yes")]),
             "the parameter set.mmap.enabled is neither true nor false",
         ),
-        ("alter a missing index", indexed(), alter_index("v", &[]), no_index),
-        ("alter, missing collection", vec![], alter_index("v", &[]), no_collection),
+        (
+            "alter a missing index",
+            indexed(),
+            alter_index("v", &[]),
+            no_index,
+        ),
+        (
+            "alter, missing collection",
+            vec![],
+            alter_index("v", &[]),
+            no_collection,
+        ),
         (
             "dropped",
             indexed(),

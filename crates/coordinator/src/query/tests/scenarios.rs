@@ -258,7 +258,10 @@ fn replicas_and_nodes_move_between_groups() {
         nodes(&image).iter().filter_map(group).collect()
     };
     let replicas = |scenario: &Scenario| -> Vec<(u64, String)> {
-        let load = scenario.image().load(scenario.books).expect("the collection is loaded");
+        let load = scenario
+            .image()
+            .load(scenario.books)
+            .expect("the collection is loaded");
         let to_pair = |replica: QueryReplica| (replica.id.0, replica.resource_group);
         load.replicas.into_iter().map(to_pair).collect()
     };
@@ -275,7 +278,11 @@ fn replicas_and_nodes_move_between_groups() {
     scenario.run(&transfer_node("q3", "h"));
     scenario.run(&transfer_node("q1", ""));
     scenario.run(&open_in("q3", "nowhere"));
-    assert_eq!(groups(&scenario), [default, "h", "h"], "a transfer survives a restart");
+    assert_eq!(
+        groups(&scenario),
+        [default, "h", "h"],
+        "a transfer survives a restart"
+    );
     scenario.run(&transfer_node("q1", "g"));
     assert_eq!(groups(&scenario), ["g", "h", "h"]);
 

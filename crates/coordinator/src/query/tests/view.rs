@@ -256,7 +256,9 @@ impl Model {
     /// Applies the new updates to the leaders' views, reading from the newest state, and checks the views.
     fn send_updates(&mut self) {
         let image = self.scenario.image();
-        let sets = image.history(self.notified_until.next()).expect("the history is retained");
+        let sets = image
+            .history(self.notified_until.next())
+            .expect("the history is retained");
         for set in sets {
             for (worker, update) in set.changes.iter().flat_map(|change| image.worker_updates(change)) {
                 match update {

@@ -109,7 +109,8 @@ fn move_away(scenario: &mut Scenario, from: &str, to: &str) {
     let image = scenario.image();
     let id = |name: &str| {
         let node = nodes(&image).into_iter().find(|node| node.worker.name == name);
-        node.and_then(|node| node.work_as).expect("the node has a worker id")
+        node.and_then(|node| node.work_as)
+            .expect("the node has a worker id")
     };
     let (from, to) = (id(from), id(to));
     let leadership = image.assignments_of_kind(from, WorkKind::QueryChannel, None);
@@ -147,11 +148,7 @@ fn watchers_know_the_shard_leaders_that_readers_see() {
         ("assigned", Scenario::place, 0),
         ("one node holds", |scenario| scenario.report_all(&["q1"]), 2),
         ("all hold", |scenario| scenario.report_all(&[]), 4),
-        (
-            "q1 restarts",
-            |scenario| _ = scenario.run(&open_session("q1")),
-            2,
-        ),
+        ("q1 restarts", |scenario| _ = scenario.run(&open_session("q1")), 2),
         ("q1 confirms again", |scenario| scenario.report_all(&[]), 4),
         (
             "q1's shards start moving to q3",

@@ -187,7 +187,10 @@ fn preemption_waits_for_its_delay_and_for_the_release() {
     let mut election = Election::among(&["a5", "b5", "c9"]);
     let preempting = |beat: &mut RoleHeartbeat| beat.preempt_after_ms = Some(2_000);
     election.now_ms += 5_000;
-    assert!(!election.beat("c9").stop_requested, "preemption is off by default");
+    assert!(
+        !election.beat("c9").stop_requested,
+        "preemption is off by default"
+    );
     assert!(
         !election.beat_with("b5", preempting).stop_requested,
         "an equal priority does not preempt"
@@ -208,7 +211,10 @@ fn a_transfer_overrides_priority_and_is_safe_to_repeat() {
     let mut election = Election::among(&["a9", "b1", "c5"]);
     let token = election.role().status().token;
     assert!(election.transfer(token, "a9", false).is_ok());
-    assert!(!election.role().status().stop_requested, "a9 already holds the role");
+    assert!(
+        !election.role().status().stop_requested,
+        "a9 already holds the role"
+    );
     assert!(election.transfer(token, "b1", false).is_ok());
     assert!(election.beat("a9").stop_requested && !election.beat("b1").holds);
     assert!(!election.release("a9").holds && !election.beat("c5").holds);

@@ -158,7 +158,10 @@ fn the_input_and_output_of_a_compaction_are_explained() {
     let collection = collection(&world);
     let input = world.flush(collection, 5_000);
     world.settle();
-    let input_segment = world.image().segment(collection, input).expect("the segment exists");
+    let input_segment = world
+        .image()
+        .segment(collection, input)
+        .expect("the segment exists");
     world.apply(&Command::from(AllocId { count: 1 }));
     let output = SegmentId(world.image().last_id());
     let binlog = Binlog {

@@ -111,12 +111,7 @@ mod tests {
                 pass(false),
             ),
             ("transfer to the candidate", transfer(idle, 2), true, pass(true)),
-            (
-                "transfer to another node",
-                transfer(idle, 3),
-                true,
-                pass(false),
-            ),
+            ("transfer to another node", transfer(idle, 3), true, pass(false)),
             (
                 "we follow no leader",
                 VoterState {

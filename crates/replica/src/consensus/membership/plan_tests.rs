@@ -119,7 +119,12 @@ fn changes_are_planned_or_rejected() {
             request(&[4], &[], false),
             "no: the change would leave 4 voters",
         ),
-        ("forced promotion", three(), request(&[4], &[], true), "1 2 3 4 | "),
+        (
+            "forced promotion",
+            three(),
+            request(&[4], &[], true),
+            "1 2 3 4 | ",
+        ),
         ("a replacement", three(), request(&[4], &[3], false), "1 2 4 | "),
         (
             "an unknown id",

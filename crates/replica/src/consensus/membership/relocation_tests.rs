@@ -49,7 +49,12 @@ fn new_addresses_are_derived_and_checked() {
         ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
         ("other client host", 4, "new:1", "new:1 new:2382 front:2379"),
         ("not a member", 9, "new:2380", "no member has the node id 9"),
-        ("r3's address", 2, "r3:2380", "another listener already uses r3:2380"),
+        (
+            "r3's address",
+            2,
+            "r3:2380",
+            "another listener already uses r3:2380",
+        ),
         (
             "the liveness port collides on r3's host",
             2,

@@ -12,7 +12,10 @@ use crate::base::unavailable::Unavailable;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Attempt {
     /// The write was applied. `outcome` is `None` if it was too large to send.
-    Applied { index: Index, outcome: Option<Outcome> },
+    Applied {
+        index: Index,
+        outcome: Option<Outcome>,
+    },
     Failed(Unavailable),
     /// The write may have been sent, but no response arrived.
     Lost,

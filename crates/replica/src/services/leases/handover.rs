@@ -58,7 +58,8 @@ async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
         leader: context.me,
     };
     let succession = *context.succession.borrow();
-    let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == own_term) else {
+    let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == own_term)
+    else {
         return;
     };
     while lessor.awaits_renewals() {

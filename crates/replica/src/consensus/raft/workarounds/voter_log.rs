@@ -119,7 +119,12 @@ mod tests {
                 (candidate, true, at(old, 91)),
                 None,
             ),
-            ("the voter's log is empty", at(old, 90), (candidate, true, None), None),
+            (
+                "the voter's log is empty",
+                at(old, 90),
+                (candidate, true, None),
+                None,
+            ),
             ("both logs are empty", None, (candidate, true, None), None),
         ];
         for (name, ours, (their_vote, granted, last), want) in cases {
@@ -146,7 +151,12 @@ mod tests {
                 .collect()
         };
         let cases: &[(&str, Vote, Vec<Entry>, Option<u64>)] = &[
-            ("inside the voter's log", vote(us, true), entries(40, 47), Some(47)),
+            (
+                "inside the voter's log",
+                vote(us, true),
+                entries(40, 47),
+                Some(47),
+            ),
             ("up to the voter's end", vote(us, true), entries(83, 90), Some(90)),
             ("one past the end", vote(us, true), entries(84, 91), Some(90)),
             ("wholly past the end", vote(us, true), entries(91, 98), None),
