@@ -1,6 +1,6 @@
 //! Formats the items of a watch, with one line per event.
 //!
-//! The JSON is stable within a major version. It has the resource before and after each change, while the
+//! The JSON is stable between releases. It has the resource before and after each change, while the
 //! text only names the resource.
 
 use quorate_client::WatchItem;

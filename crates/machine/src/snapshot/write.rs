@@ -1,5 +1,5 @@
 //! Writes a state as records, lazily and from a clone, so that writes can continue. Rows are released once
-//! they are written, because rows that change while the clone refers to them are in memory twice.
+//! they are written, because a page that changes while the writer holds it takes twice its memory.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -20,7 +20,7 @@ use crate::clients::Clients;
 use crate::digest;
 use crate::state::State;
 
-/// The header omits the compacted revision's changes above this size, so that it is never split.
+/// Keeps the header well below the size at which a record is split.
 const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
@@ -83,6 +83,7 @@ fn compacted_revision(state: &State) -> Option<v1::CompactedRevision> {
 
 type StoredRows = Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send>;
 
+/// The parts of a keyspace that a snapshot holds.
 struct KeyspaceParts {
     tag: KeyspaceTag,
     revision: Revision,
@@ -92,7 +93,7 @@ struct KeyspaceParts {
 }
 
 impl KeyspaceParts {
-    fn new<S: RowStorage + Send + 'static>(space: &Keyspace<S>) -> Self {
+    fn of<S: RowStorage + Send + 'static>(space: &Keyspace<S>) -> Self {
         Self {
             tag: space.tag(),
             revision: space.revision(),
@@ -106,10 +107,10 @@ impl KeyspaceParts {
 /// The keyspaces that exist at the state's feature level, in tag order.
 fn spaces(state: &State) -> impl Iterator<Item = KeyspaceParts> {
     let has = |level| state.metadata().counters.feature_level >= level;
-    let keys = has(feature::KV).then(|| KeyspaceParts::new(state.kv.rows()));
-    let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::new(state.kv.leases()));
-    let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::new(state.kv.auth_rows()));
-    let meta = KeyspaceParts::new(&state.metadata().rows);
+    let keys = has(feature::KV).then(|| KeyspaceParts::of(state.kv.rows()));
+    let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::of(state.kv.leases()));
+    let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::of(state.kv.auth_rows()));
+    let meta = KeyspaceParts::of(&state.metadata().rows);
     std::iter::once(meta).chain(keys).chain(leases).chain(auth)
 }
 
@@ -230,7 +231,7 @@ impl Writer {
 
     fn next_clients_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
-        while let Some((id, client)) = self.clients.next_after(self.last_client) {
+        while let Some((id, client)) = self.clients.next_after(self.client) {
             if !batch.try_reserve(32) {
                 break;
             }
@@ -239,7 +240,7 @@ impl Writer {
                 floor: client.floor,
                 last_used_ms: client.last_used.0,
             });
-            self.last_client = Some(id);
+            self.client = Some(id);
             self.sum.clients += 1;
         }
         let clients = batch.finish()?;
@@ -336,7 +337,7 @@ impl<T> Batch<T> {
 /// The changes of a history, one by one.
 struct Changes {
     sets: HistoryIter,
-    /// The oldest revision of the history, if the feature level lets changes refer to earlier ones.
+    /// The floor of the history, if the feature level lets changes refer to earlier ones.
     history_start: Option<Revision>,
     /// The set that is being written, and the index of its next change.
     current: Option<(Arc<ChangeSet>, usize)>,
