@@ -1,5 +1,5 @@
 //! Writes a state as records, lazily and from a clone, so that writes can continue. Rows are released once
-//! they are written, because a page that changes while the writer holds it takes twice its memory.
+//! they are written, because rows that change while the clone refers to them are in memory twice.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -20,7 +20,7 @@ use crate::clients::Clients;
 use crate::digest;
 use crate::state::State;
 
-/// Keeps the header well below the size at which a record is split.
+/// The header omits the compacted revision's changes above this size, so that it is never split.
 const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
@@ -45,8 +45,8 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         rows,
         changes,
         clients: state.clients.clone(),
-        client: None,
-        result: None,
+        last_client: None,
+        last_result: None,
         retired: 0,
         stage: Stage::Header,
         sum: StreamChecksum::default(),
@@ -83,7 +83,6 @@ fn compacted_revision(state: &State) -> Option<v1::CompactedRevision> {
 
 type StoredRows = Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send>;
 
-/// The parts of a keyspace that a snapshot holds.
 struct KeyspaceParts {
     tag: KeyspaceTag,
     revision: Revision,
@@ -93,7 +92,7 @@ struct KeyspaceParts {
 }
 
 impl KeyspaceParts {
-    fn of<S: RowStorage + Send + 'static>(space: &Keyspace<S>) -> Self {
+    fn new<S: RowStorage + Send + 'static>(space: &Keyspace<S>) -> Self {
         Self {
             tag: space.tag(),
             revision: space.revision(),
@@ -107,10 +106,10 @@ impl KeyspaceParts {
 /// The keyspaces that exist at the state's feature level, in tag order.
 fn spaces(state: &State) -> impl Iterator<Item = KeyspaceParts> {
     let has = |level| state.metadata().counters.feature_level >= level;
-    let keys = has(feature::KV).then(|| KeyspaceParts::of(state.kv.rows()));
-    let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::of(state.kv.leases()));
-    let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::of(state.kv.auth_rows()));
-    let meta = KeyspaceParts::of(&state.metadata().rows);
+    let keys = has(feature::KV).then(|| KeyspaceParts::new(state.kv.rows()));
+    let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::new(state.kv.leases()));
+    let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::new(state.kv.auth_rows()));
+    let meta = KeyspaceParts::new(&state.metadata().rows);
     std::iter::once(meta).chain(keys).chain(leases).chain(auth)
 }
 
@@ -158,10 +157,8 @@ struct Writer {
     /// The changes that remain to be written, by keyspace.
     changes: VecDeque<(KeyspaceTag, Peekable<Changes>)>,
     clients: Clients,
-    /// The last client that was written.
-    client: Option<ClientId>,
-    /// The last cached result that was written.
-    result: Option<(ClientId, u64)>,
+    last_client: Option<ClientId>,
+    last_result: Option<(ClientId, u64)>,
     /// The number of evicted clients that were written.
     retired: usize,
 }
@@ -231,7 +228,7 @@ impl Writer {
 
     fn next_clients_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
-        while let Some((id, client)) = self.clients.next_after(self.client) {
+        while let Some((id, client)) = self.clients.next_after(self.last_client) {
             if !batch.try_reserve(32) {
                 break;
             }
@@ -240,7 +237,7 @@ impl Writer {
                 floor: client.floor,
                 last_used_ms: client.last_used.0,
             });
-            self.client = Some(id);
+            self.last_client = Some(id);
             self.sum.clients += 1;
         }
         let clients = batch.finish()?;
@@ -258,7 +255,7 @@ impl Writer {
                 sequence,
                 answer: result,
             });
-            self.result = Some((id, sequence));
+            self.last_result = Some((id, sequence));
             self.sum.results += 1;
         }
         let results = batch.finish()?;
@@ -267,7 +264,7 @@ impl Writer {
 
     fn next_result(&self) -> Option<(ClientId, u64, Bytes)> {
         let clients = &self.clients;
-        if let Some((id, last)) = self.result {
+        if let Some((id, last)) = self.last_result {
             let rest = (Bound::Excluded(last), Bound::Unbounded);
             let next = clients
                 .get(id)
@@ -276,7 +273,7 @@ impl Writer {
                 return Some((id, *sequence, result.clone()));
             }
         }
-        let mut after = self.result.map(|(id, _)| id);
+        let mut after = self.last_result.map(|(id, _)| id);
         while let Some((id, client)) = clients.next_after(after) {
             if let Some((sequence, result)) = client.results.get_min() {
                 return Some((id, *sequence, result.clone()));
@@ -337,7 +334,7 @@ impl<T> Batch<T> {
 /// The changes of a history, one by one.
 struct Changes {
     sets: HistoryIter,
-    /// The floor of the history, if the feature level lets changes refer to earlier ones.
+    /// The oldest revision of the history, if the feature level lets changes refer to earlier ones.
     history_start: Option<Revision>,
     /// The set that is being written, and the index of its next change.
     current: Option<(Arc<ChangeSet>, usize)>,

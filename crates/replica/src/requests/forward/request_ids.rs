@@ -45,6 +45,7 @@ impl RequestIds {
         })
     }
 
+    /// Whether no further client can be registered.
     pub fn is_full(&self) -> bool {
         lock(&self.registered).len() >= FORWARDING_CLIENTS_MAX
     }
