@@ -39,7 +39,7 @@ struct VersionView {
 
 /// The commit that this binary was built from.
 pub(crate) fn commit() -> &'static str {
-    // A build without a git checkout sets the first; build.rs sets the second.
+    // A build without a git checkout sets QUORATE_COMMIT; build.rs sets QUORATE_GIT_COMMIT.
     let commits = [option_env!("QUORATE_COMMIT"), option_env!("QUORATE_GIT_COMMIT")];
     commits
         .into_iter()
@@ -60,7 +60,7 @@ pub(crate) fn version(arguments: &Version) -> Result<(), Failure> {
 }
 
 pub(crate) fn completions(arguments: &Completions, mut command: Command) -> Result<(), Failure> {
-    // Into memory first: the generator panics at a closed pipe.
+    // Generate into memory first, because the generator panics when it writes to a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut command, "quorate", &mut script);
     write(&String::from_utf8_lossy(&script))

@@ -24,7 +24,7 @@ const _: () = assert!(
     reason = "the allocator's options can be set through its C interface only"
 )]
 pub(crate) fn use_huge_pages() {
-    // Safety: each sets one word of the allocator's option table; any thread may do so at any time.
+    // Safety: each call sets one word of the allocator's option table; any thread may do so at any time.
     unsafe {
         libmimalloc_sys::mi_option_set_enabled(libmimalloc_sys::mi_option_large_os_pages, true);
         libmimalloc_sys::mi_option_set(MINIMAL_PURGE_SIZE, HUGE_PAGE_KIB);

@@ -19,7 +19,7 @@ pub(crate) const HEADING: &str = "Cluster and output";
 /// The client library's limit: a day.
 const DEADLINE_MS_MAX: u64 = 86_400_000;
 
-/// How often [`reached`] checks whether a replica has reported the members.
+/// How often [`wait_for_any_replica`] checks whether a replica has reported the members.
 const MEMBERS_POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// The value of one `--seeds`, which may be repeated.
@@ -115,7 +115,6 @@ impl Connection {
         Duration::from_millis(self.deadline_ms)
     }
 
-    /// The output format.
     pub(crate) fn format(&self) -> Format {
         self.output
     }
@@ -188,7 +187,7 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Re
 }
 
 /// Waits until any replica responds, even in a cluster without a leader.
-pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
+pub(crate) async fn wait_for_any_replica(client: &Client) -> Result<(), Failure> {
     let stale = client.stale_root();
     let request = v1::ListDatabasesRequest {
         page: Some(v1::Page {
@@ -197,12 +196,12 @@ pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
         }),
     };
     let has_responded = async {
-        // The other branch reports the error.
+        // On an error, wait forever: `client.ready()` below reports why the cluster is unreachable.
         if stale.list_databases(request).await.is_err() {
             pending::<()>().await;
         }
     };
-    // With `require_login`, that read needs a leader. The topology does not.
+    // If replicas set `require_login`, the stale read needs a leader, but learning the members does not.
     let has_members = async {
         loop {
             sleep(MEMBERS_POLL_EVERY).await;

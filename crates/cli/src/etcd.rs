@@ -93,7 +93,7 @@ fn version() -> String {
 mod tests {
     use super::*;
 
-    /// The member `a`, if the library accepts its configuration.
+    /// Parses `line` as the flags of member `a`. Returns `None` if the configuration is rejected.
     fn checked(data_dir: &Path, line: &str) -> Option<Member> {
         let line = format!("--name a --data-dir {} {line}", data_dir.display());
         let arguments = Vec::from_iter(line.split_whitespace().map(OsString::from));
@@ -129,6 +129,7 @@ mod tests {
         ];
         assert_eq!(lines.map(joins), [None; 5]);
         assert!(joins(&format!("{} --initial-cluster-state existing", lines[0])).is_some());
+        // This file marks the data directory as initialized, so the next start is a restart.
         std::fs::write(directory.path().join("IDENTITY"), "").unwrap();
         assert_eq!(lines.map(joins), [Some(true); 5]);
     }

@@ -132,13 +132,13 @@ mod tests {
                  --deadline-ms",
             ),
             (
-                "unknown",
+                "unknown outcome",
                 unavailable(Outcome::Unknown),
                 Failure::Unavailable,
                 "no replica responded; the request may or may not have been executed; check whether it took effect before you retry",
             ),
             (
-                "another program",
+                "the server is not Quorate",
                 Error::Protocol {
                     message: "Unimplemented".to_owned(),
                     source: Some("what?".into()),

@@ -22,7 +22,7 @@ fn adjust(mut flag: Arg, environment: &Environment) -> Arg {
     if flag.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
         flag = flag.value_parser(PathBufValueParser::new().try_map(value::path));
     }
-    // The spellings of kubectl and etcdctl.
+    // Also accept the spellings of kubectl (`-o`) and etcdctl (`-w`, `--write-out`).
     if flag.get_long() == Some("output") {
         flag = flag
             .short('o')
@@ -36,7 +36,7 @@ fn adjust(mut flag: Arg, environment: &Environment) -> Arg {
     match environment.get(&variable) {
         Some(_) => {}
         None if variable == seeds && environment.get(endpoints).is_some() => flag = flag.env(endpoints),
-        // The parser would take an empty variable for a value.
+        // The variable is set but empty. Ignore it, because clap would treat it as a value.
         None if std::env::var_os(&variable).is_some() => flag = flag.env(None),
         None => {}
     }

@@ -1,4 +1,4 @@
-//! `quorate fork`: makes copied data directories a cluster of their own.
+//! `quorate fork`: turns copies of a cluster's data directories into a new, independent cluster.
 
 use std::path::PathBuf;
 
@@ -77,13 +77,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     Output { format }.result(&view, || view.show())
 }
 
-/// The result, as JSON.
 #[derive(Debug, Serialize)]
 struct View {
     name: String,
     from: String,
-    /// Known only on the source.
+    /// The new cluster's id, which only the `--from` replica knows.
     cluster_id: Option<String>,
+    /// Where the copied data was moved.
     kept: Option<String>,
 }
 

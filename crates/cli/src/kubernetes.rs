@@ -156,10 +156,10 @@ fn key(text: &str) -> Result<String, String> {
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    // The first process of a container ignores signals that it does not handle.
+    // Install handlers, because PID 1 of a container ignores signals that it does not handle.
     let mut signals = Signals::new()?;
     tokio::select! {
-        result = run_command(arguments.command).boxed_local() => result.map_err(failure),
+        result = run_command(arguments.command).boxed_local() => result.map_err(to_failure),
         _ = signals.next() => Err(Failure::Unavailable("interrupted; run the command again to continue".to_owned())),
     }
 }
@@ -215,7 +215,7 @@ async fn restore(request: prepare::Restore) -> Result<(), Error> {
         skip_hash_check: false,
         output: Format::Table,
     };
-    snapshot::restore(restore).await.map_err(error)
+    snapshot::restore(restore).await.map_err(to_kubernetes_error)
 }
 
 impl From<Target> for quorate_kubernetes::Target {
@@ -235,18 +235,18 @@ impl From<Request> for RebuildRequest {
             rebuild: flags.rebuild,
             restore: flags.restore,
             rollback: flags.rollback,
-            verify_backup: |file| snapshot::verify(file).map_err(error),
+            verify_backup: |file| snapshot::verify(file).map_err(to_kubernetes_error),
         }
     }
 }
 
 impl quorate_kubernetes::Connection for Connection {
     fn client(&self) -> Result<Client, Error> {
-        Connection::client(self).map_err(error)
+        Connection::client(self).map_err(to_kubernetes_error)
     }
 
     fn tls(&self) -> Result<Option<TlsFiles>, Error> {
-        Connection::tls(self).map_err(error)
+        Connection::tls(self).map_err(to_kubernetes_error)
     }
 
     fn timeout(&self) -> Duration {
@@ -269,11 +269,11 @@ impl quorate_kubernetes::Connection for Connection {
     }
 
     fn explain(&self, client_error: quorate_client::Error) -> Error {
-        error(client_error.into())
+        to_kubernetes_error(client_error.into())
     }
 }
 
-fn failure(error: Error) -> Failure {
+fn to_failure(error: Error) -> Failure {
     match error {
         Error::Failed(line) => Failure::Failed(line),
         Error::Usage(line) => Failure::Usage(line),
@@ -281,7 +281,7 @@ fn failure(error: Error) -> Failure {
     }
 }
 
-fn error(failure: Failure) -> Error {
+fn to_kubernetes_error(failure: Failure) -> Error {
     match failure {
         Failure::Usage(line) => Error::Usage(line),
         Failure::Unavailable(line) => Error::Retry(line),

@@ -72,7 +72,7 @@ struct CommandLine {
 }
 
 #[derive(Debug, Subcommand)]
-#[allow(clippy::large_enum_variant, reason = "there is one, parsed once")]
+#[allow(clippy::large_enum_variant, reason = "only one value is ever created")]
 enum Command {
     /// Run a local cluster with simulated workers and load, to try out failures
     Dev(dev::Arguments),
@@ -142,7 +142,6 @@ enum Command {
     Man(about::Man),
 }
 
-/// The definition of the command line.
 fn command(environment: &Environment) -> clap::Command {
     flag_rules::apply(CommandLine::command(), environment)
 }
@@ -186,8 +185,8 @@ pub fn check_configuration(text: &str) -> Result<(), String> {
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
-    // These report every unknown variable. Other commands run in scripts, which may have variables of their
-    // own.
+    // `serve`, `etcd` and `config` report every unknown variable themselves. Other commands report only
+    // likely typos, because they run in scripts that may define their own variables.
     if !matches!(
         subcommand,
         Command::Serve(_) | Command::Etcd(_) | Command::Config(_)
@@ -197,7 +196,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
             output::note(&typo.to_string());
         }
     }
-    // These write data directories, where the storage libraries create their files with the umask.
+    // These commands write data directories. Set the umask, so that only the owner can access the files.
     if matches!(
         subcommand,
         Command::Serve(_)

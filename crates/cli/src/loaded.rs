@@ -1,7 +1,7 @@
 //! `quorate loaded`: shows loaded collections, their progress, and the query nodes that serve them.
 //!
-//! Reads are linearizable. Collection replicas are listed here, and have no command of their own, because
-//! they are unrelated to the cluster's replicas.
+//! Reads are linearizable. A replica here is an in-memory copy of a collection, as in Milvus, and not a Raft
+//! member. That is why replicas are listed here, and not by a top-level command.
 
 mod view;
 

@@ -125,13 +125,13 @@ async fn execute(client: &Client, command: Command, deadline: Instant) -> Result
         Command::Replace { old, new } => {
             let list = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
             let (old, new) = (list.node(&old)?, list.node(&new)?);
-            // Force it: the number of voters stays the same, even if it is even.
+            // Force the change: the number of voters stays the same, even if it is even.
             change(client, vec![new], vec![old], true).await
         }
     }
 }
 
-/// Lets the named replicas join, unless they have already.
+/// Allows the named replicas to join, unless they have already joined.
 async fn approve(client: &Client, names: &[String], peer_address: Option<String>) -> Result<(), Failure> {
     if peer_address.is_some() && names.len() > 1 {
         return Err(Failure::Usage(
@@ -148,7 +148,7 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
             peer_address: peer_address.clone().unwrap_or_default(),
         };
         match client.cluster().add_pending_member(member).await {
-            // A leader of release 0.1.0 lacks the call, and lets every replica join.
+            // A leader of release 0.1.0 lacks this RPC, and lets every replica join.
             Ok(()) | Err(Error::Protocol { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -178,8 +178,8 @@ async fn read_members(client: &Client) -> Result<MemberList, Failure> {
     Ok(MemberList::of(leader.node.0, &status))
 }
 
-/// Like [`read_members`], plus the unstarted members if the caller may list them and the leader supports
-/// them.
+/// Like [`read_members`], plus the members that were added but have not joined yet, if the caller may list
+/// them and the leader supports that.
 async fn read_members_with_unstarted(client: &Client) -> Result<MemberList, Failure> {
     let unstarted = match client.cluster().pending_members().await {
         Ok(unstarted) => unstarted,

@@ -15,7 +15,6 @@ use crate::output::{Format, enum_name, write};
 use crate::sessions::Kind;
 use crate::workers::{WorkId, worker_by_name};
 
-/// The width at which reasons are wrapped.
 const WIDTH: usize = 100;
 
 #[derive(Debug, clap::Args)]
@@ -93,13 +92,13 @@ impl AssignmentSelector {
     }
 }
 
-/// The command that explains a part of a collection.
-pub(crate) fn explain_command(collection: &str, database: &str, part: &str) -> String {
+/// The command that explains the assignments of a collection that `flags` select.
+pub(crate) fn explain_command(collection: &str, database: &str, flags: &str) -> String {
     let within = match database {
         "" | "default" => String::new(),
         _ => format!(" --database {database}"),
     };
-    format!("quorate explain {collection}{within} {part}")
+    format!("quorate explain {collection}{within} {flags}")
 }
 
 json_view! {
@@ -107,8 +106,10 @@ json_view! {
     struct View from explanation: v1::Explanation {
         #[serde(flatten)]
         work: WorkId = WorkId::of(&explanation.work.unwrap_or_default()),
+        /// The state of the assignment, such as `held` or `absent`.
         standing: String = enum_name::standing(explanation.standing),
         holder: String,
+        /// The worker that gets the assignment next, if any.
         next: String,
         sentences: Vec<String>,
     }
@@ -148,7 +149,7 @@ pub(crate) async fn explain(arguments: Explain) -> Result<(), Failure> {
 
 /// The line after a collection's channels, which tells the user how to explain its segments and index tasks.
 fn waiting_hint(selector: &AssignmentSelector, response: &v1::ExplainResponse) -> String {
-    let command = |part: &str| explain_command(&selector.collection, &selector.database, part);
+    let command = |flags: &str| explain_command(&selector.collection, &selector.database, flags);
     let line = match (&response.first_waiting, response.waiting) {
         (Some(first), 1) => format!(
             "One segment or index task is waiting for a worker; for the reason, run: {}",
@@ -216,7 +217,7 @@ mod tests {
                 "\n"
             )
         );
-        let grows = View::of(&v1::Explanation {
+        let growing = View::of(&v1::Explanation {
             work: Some(v1::Work {
                 kind: v1::WorkKind::QuerySegment.into(),
                 segment_id: 9,
@@ -226,7 +227,7 @@ mod tests {
             sentences: vec!["It is growing.".to_owned()],
             ..Default::default()
         });
-        assert_eq!(grows.show(), "query_segment 9\n  It is growing.\n");
+        assert_eq!(growing.show(), "query_segment 9\n  It is growing.\n");
     }
 
     #[test]

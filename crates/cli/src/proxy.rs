@@ -1,4 +1,4 @@
-//! `quorate proxy`: serves the etcd API beside a client.
+//! `quorate proxy`: a sidecar that serves the etcd API to a local client, and hides replica failures from it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -125,7 +125,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
     let code = runtime.block_on(Box::pin(serve(settings, &arguments.program)));
-    // A name lookup must not delay the exit.
+    // Do not wait for blocking tasks, so that a pending DNS lookup cannot delay the exit.
     runtime.shutdown_background();
     match code? {
         0 => Ok(()),

@@ -71,7 +71,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     Output { format }.result(&view, || view.show())
 }
 
-/// The one entry of a list, which must be that of the replica itself.
+/// Parses `--replicas`, which must name only this replica.
 fn parse_own_entry(list: &str, name: &MemberName) -> Result<MemberConfig, Failure> {
     let listed =
         quorate_config::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
@@ -83,7 +83,6 @@ fn parse_own_entry(list: &str, name: &MemberName) -> Result<MemberConfig, Failur
     }
 }
 
-/// Describes what the recovery will do, and what may be lost.
 fn describe_consequences(recovery: &Recovery) -> Vec<String> {
     let (identity, log, last) = (recovery.identity(), recovery.log(), recovery.last());
     let others: Vec<String> = recovery
@@ -148,6 +147,7 @@ struct View {
     name: String,
     client_address: String,
     last_index: u64,
+    /// Where the old data was moved.
     kept: Option<String>,
 }
 

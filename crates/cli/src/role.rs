@@ -1,4 +1,4 @@
-//! `quorate role`: shows and moves the roles that `quorate run` and other candidates compete for.
+//! `quorate role`: shows and transfers roles, the named elections in which `quorate run` campaigns.
 
 use std::time::Duration;
 
@@ -54,7 +54,6 @@ enum Command {
 }
 
 json_view! {
-    /// A role, as JSON.
     struct View from role: v1::RoleInfo {
         name: String,
         state: &'static str = match &role.holder {
@@ -70,6 +69,7 @@ json_view! {
 
     struct Holder from holder: v1::RoleHolder {
         name: String,
+        /// The fencing token.
         token: u64,
         since_ms: u64,
     }
@@ -135,10 +135,10 @@ async fn transfer(
     loop {
         if let Some(holder) = current.holder.as_ref().filter(|holder| !holder.stop_requested) {
             // The role goes to the next candidate in line if the successor does not take it.
-            let is_back = before.holder.is_some_and(|before| before.name == holder.name);
+            let is_same_holder = before.holder.is_some_and(|before| before.name == holder.name);
             let has_failed = match to {
                 Some(to) => holder.name != to,
-                None => is_back && !force && current.candidates.iter().any(|one| one.name != holder.name),
+                None => is_same_holder && !force && current.candidates.iter().any(|c| c.name != holder.name),
             };
             return if has_failed {
                 Err(Failure::Failed(format!(
@@ -165,13 +165,13 @@ async fn transfer(
 
 /// Warns of each candidate that will undo a transfer.
 fn warn_of_preemption(role: &v1::RoleInfo) {
-    let Some(holder) = role.candidates.iter().find(|one| one.holds) else {
+    let Some(holder) = role.candidates.iter().find(|candidate| candidate.holds) else {
         return;
     };
     for other in role
         .candidates
         .iter()
-        .filter(|one| one.priority > holder.priority)
+        .filter(|candidate| candidate.priority > holder.priority)
     {
         if let Some(delay_ms) = other.preempt_after_ms {
             note(&format!(
@@ -205,7 +205,7 @@ impl Listed for View {
             or_dash(row.holder.as_ref().map(|holder| &holder.name))
         }),
         (right("STANDBYS"), |row| {
-            let standbys = row.candidates.iter().filter(|one| one.state == "standby");
+            let standbys = row.candidates.iter().filter(|candidate| candidate.state == "standby");
             standbys.count().to_string()
         }),
         (right("TOKEN"), |row| {

@@ -206,10 +206,10 @@ async fn flush(
         && !flushed
     {
         if Instant::now() + POLL_INTERVAL > deadline {
-            let open = unflushed_segments(client, &state_request).await?;
+            let unflushed = unflushed_segments(client, &state_request).await?;
             return Err(Failure::Failed(flush_timeout_message(
-                selector.given().as_ref(),
-                &open,
+                selector.into_selector().as_ref(),
+                &unflushed,
             )));
         }
         sleep(POLL_INTERVAL).await;
@@ -234,10 +234,10 @@ async fn unflushed_segments(client: &Client, flush: &v1::GetFlushStateRequest) -
     if flush.collection_id == 0 {
         return Ok(Vec::new());
     }
-    let open = [State::Growing, State::Sealed, State::Flushing].into_iter();
+    let unflushed = [State::Growing, State::Sealed, State::Flushing].into_iter();
     let request = v1::ListSegmentsRequest {
         collection_id: flush.collection_id,
-        states: open.map(|state| v1::SegmentState::from(state).into()).collect(),
+        states: unflushed.map(|state| v1::SegmentState::from(state).into()).collect(),
         ..Default::default()
     };
     let segments = client.data().list_segments(request).await?.segments;
@@ -250,11 +250,11 @@ async fn unflushed_segments(client: &Client, flush: &v1::GetFlushStateRequest) -
 }
 
 /// The error for a flush that timed out, with the command that shows why.
-fn flush_timeout_message(selector: Option<&CollectionFlag>, open: &[u64]) -> String {
-    let (what, hint) = match (selector, open) {
+fn flush_timeout_message(selector: Option<&CollectionFlag>, unflushed: &[u64]) -> String {
+    let (what, hint) = match (selector, unflushed) {
         (Some(selector), [first, ..]) => {
-            let part = format!("--segment {first}");
-            let why = explain_command(&selector.collection, &selector.database, &part);
+            let flags = format!("--segment {first}");
+            let why = explain_command(&selector.collection, &selector.database, &flags);
             (
                 format!("segment {first} is"),
                 format!("`{why}` shows what it is waiting for"),
@@ -313,8 +313,8 @@ mod tests {
                  list --collection NAME --state sealed` shows them",
             ),
         ];
-        for (selector, open, want) in cases {
-            assert_eq!(flush_timeout_message(selector.as_ref(), open), want);
+        for (selector, unflushed, want) in cases {
+            assert_eq!(flush_timeout_message(selector.as_ref(), unflushed), want);
         }
     }
 }

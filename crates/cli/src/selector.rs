@@ -46,7 +46,6 @@ pub(crate) struct OptionalCollectionFlag {
 }
 
 impl CollectionFlag {
-    /// The collection's id.
     pub(crate) async fn id(&self, client: &Client) -> Result<u64, Failure> {
         let request = v1::DescribeCollectionRequest {
             database: self.database.clone(),
@@ -61,13 +60,13 @@ impl CollectionFlag {
 impl OptionalCollectionFlag {
     /// The collection's id, or 0 if none is given.
     pub(crate) async fn id(self, client: &Client) -> Result<u64, Failure> {
-        match self.given() {
+        match self.into_selector() {
             Some(selector) => selector.id(client).await,
             None => Ok(0),
         }
     }
 
-    pub(crate) fn given(self) -> Option<CollectionFlag> {
+    pub(crate) fn into_selector(self) -> Option<CollectionFlag> {
         let database = self.database;
         let collection = self.collection?;
         Some(CollectionFlag { collection, database })

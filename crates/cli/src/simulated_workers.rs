@@ -1,8 +1,8 @@
 //! `quorate worker`: runs simulated workers in their own process, for demos, load tests and crash tests.
 //!
 //! They follow the same protocol as real workers. The first signal drains them and closes their sessions, and
-//! the second exits at once. A fenced worker is not restarted, because another worker with its name may have
-//! replaced it.
+//! the second exits at once. A fenced worker (one whose session the cluster has ended) is not restarted,
+//! because another worker with its name may have replaced it.
 
 mod line;
 
@@ -250,7 +250,7 @@ async fn monitor(
             WorkerState::Fenced => "fenced",
             WorkerState::Closed => "closed",
         };
-        // This fails only while the process exits.
+        // Sending fails only while the process exits.
         let _ = lines.send(Line::of(&name, event).with_epoch(epoch)).await;
         if state.is_over() {
             return;
@@ -263,7 +263,7 @@ async fn monitor(
         }
     }
     let line = match worker.drain(drain_timeout).await {
-        Ok(left) => Line::of(&name, "ended").with_remaining(left),
+        Ok(remaining) => Line::of(&name, "ended").with_remaining(remaining),
         Err(_) => Line::of(&name, "ended without draining"),
     };
     let _ = lines.send(line).await;

@@ -1,4 +1,4 @@
-//! `quorate status`: shows the state of every replica, and whether their digests agree.
+//! `quorate status`: shows the state of every replica, and whether their state digests (hashes) agree.
 //!
 //! It needs no leader. A member that does not respond is shown with the reason. If no leader with a majority
 //! responds, the command prints what it knows, and then exits with code 3.
@@ -15,7 +15,7 @@ use quorate_client::{Client, Error, v1};
 use quorate_server::cluster_status::{ClusterStatus, MemberStatus};
 use quorate_types::NodeId;
 
-use crate::connect::{Connection, reached};
+use crate::connect::{Connection, wait_for_any_replica};
 use crate::exit::Failure;
 
 /// How long to wait for each replica's status, once the cluster has been reached.
@@ -33,7 +33,6 @@ pub(crate) struct Status {
     connection: Connection,
 }
 
-/// Requests every replica's status, and prints the result.
 pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     let client = status.connection.client()?;
     let collected = collect_statuses(&client, status.connection.deadline()).await;
@@ -48,7 +47,7 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
 }
 
 async fn collect_statuses(client: &Client, deadline: Duration) -> Result<ClusterStatus, Failure> {
-    reached(client).await?;
+    wait_for_any_replica(client).await?;
     let status_client = client.with_deadline(deadline.min(STATUS_TIMEOUT));
     let requests = client.members().into_iter().map(|member| async {
         let answer = status_client.cluster().status(NodeId(member.node_id)).await;
@@ -73,6 +72,7 @@ fn member_error(member: &v1::MemberInfo, error: &Error) -> String {
     let message = error.to_string();
     let address = &member.client_address;
     let clauses = message.split("; ").filter_map(|clause| {
+        // The first replica in the list is preceded by "now ".
         let clause = clause.strip_prefix("now ").unwrap_or(clause);
         let reason = clause.strip_prefix(address.as_str())?.strip_prefix(": ")?;
         Some(reason.to_owned())
@@ -95,23 +95,23 @@ mod tests {
     fn error_of_one_replica_is_extracted_from_the_message() {
         let cases = [
             (
-                "its own error",
+                "the replica is among several",
                 "Status got no response within 2s; now a:1 responds as node 1; b:2: connection refused; \
                  c:3: timed out",
                 "connection refused",
             ),
             (
-                "the first one",
+                "the replica is listed first",
                 "Status got no response within 2s; now b:2: no route",
                 "no route",
             ),
             (
-                "not of another port",
+                "only another port is listed",
                 "Status; b:22: connection refused",
                 "Status; b:22: connection refused; nothing was executed",
             ),
             (
-                "nothing known",
+                "no replica is listed",
                 "Status got no response",
                 "Status got no response; nothing was executed",
             ),

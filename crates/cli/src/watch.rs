@@ -14,7 +14,7 @@ use quorate_client::{Client, OnCompaction, Watch, WatchItem, v1};
 use tokio::signal::ctrl_c;
 use tokio::sync::mpsc;
 
-use crate::connect::{Connection, reached};
+use crate::connect::{Connection, wait_for_any_replica};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use lines::Formatter;
@@ -100,7 +100,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 
 async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
     // A watch has no deadline, so check first that the cluster is reachable.
-    reached(client).await?;
+    wait_for_any_replica(client).await?;
     let watch = client.watch(arguments.request(), arguments.on_compaction.into());
     let (lines, writer_thread) = writer();
     let ended = tokio::select! {

@@ -25,13 +25,13 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 pub struct Options {
     /// The StatefulSet that will change.
     pub target: Target,
-    /// Its new size.
+    /// The StatefulSet's new size.
     pub replicas: usize,
     /// The name of a recovery that will be configured.
     pub recovery: Option<String>,
     /// How long to wait for a cluster that cannot be scaled down yet.
     pub timeout: Duration,
-    /// The rebuild that the release asks for.
+    /// The rebuild (a restore or a recovery) that the release asks for.
     pub request: RebuildRequest,
 }
 
@@ -42,7 +42,7 @@ pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), E
     // The Job outlives Helm's timeout, and must not remove members long after its upgrade has failed.
     let deadline = Instant::now() + options.timeout;
     loop {
-        match pass(&api, options, connection).boxed_local().await {
+        match attempt(&api, options, connection).boxed_local().await {
             Err(Error::Retry(why)) if Instant::now() >= deadline => {
                 return Err(Error::Failed(format!("gave up; {why}")));
             }
@@ -53,7 +53,7 @@ pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), E
     }
 }
 
-async fn pass(api: &Api, options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> Result<(), Error> {
     let target = &options.target;
     let Some(mut set) = api.stateful_set(&target.statefulset).await? else {
         return target.check_settings();
@@ -65,17 +65,17 @@ async fn pass(api: &Api, options: &Options, connection: &dyn Connection) -> Resu
     };
     // This Job has replaced the one that drove a running rebuild. The rebuild continues only if this
     // upgrade requests it again.
-    let repeated = match (&options.request.rebuild, &set.rebuild) {
+    let requested_again = match (&options.request.rebuild, &set.rebuild) {
         (Some(requested), _) => Some(requested.as_str()),
-        // The chart of 0.2.0 does not say what it requests.
+        // A name without a dot is from chart 0.2.0, which does not tell this Job what it requests.
         (None, Some(live)) if !live.name.contains('.') => Some(live.name.as_str()),
         (None, _) => None,
     };
     records
-        .cancel_rebuilds(repeated.filter(|_| checked.is_ok() && !options.request.rollback))
+        .cancel_rebuilds(requested_again.filter(|_| checked.is_ok() && !options.request.rollback))
         .await?;
     checked?;
-    // Any other change must pass while the cluster is down, because it may be the repair.
+    // Only a scale-down needs the cluster. Other changes are allowed while it is down, as they may repair it.
     if set.replicas <= options.replicas {
         return Ok(());
     }

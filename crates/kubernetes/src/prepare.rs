@@ -1,4 +1,4 @@
-//! One pod's part of a restore or a recovery. It never deletes a replica's data. The volume holds:
+//! The init container of a rebuild (a restore or a recovery). It never deletes data. The volume holds:
 //!
 //! ```text
 //! data/             the data directory; the others are beside it on the volume
@@ -85,7 +85,7 @@ pub async fn run(options: &Options) -> Result<(), Error> {
     }
     let done = volume.join(format!("{key}.done"));
     let is_pending = progress.pending.contains(name);
-    // The marker of a copied volume belongs to a recovery of the original.
+    // On a copied volume, the `.done` marker is from a recovery of the original cluster, so remove it.
     if is_pending && options.survivor.is_some() && exists(&done)? && is_copy(options, &data_dir) {
         remove(&done, volume)?;
     }
@@ -100,8 +100,8 @@ pub async fn run(options: &Options) -> Result<(), Error> {
         Some(first) if first != name => Err(Error::Retry(format!(
             "{first} goes first; this pod keeps its data until then"
         ))),
-        // The kubelet retries a failed init container, and a later success would come after the rebuild was
-        // reported as failed.
+        // This pod goes first, and gets only one attempt: the kubelet retries a failed init container, and a
+        // later success would come after the rebuild was reported as failed.
         Some(_) => {
             let failed = volume.join(format!("{key}-{}.failed", progress.started_us.unwrap_or(0)));
             if exists(&failed)? {
@@ -111,7 +111,7 @@ pub async fn run(options: &Options) -> Result<(), Error> {
             }
             write(&failed, "it was interrupted, or ran out of memory", volume)?;
             if let Err(error) = Box::pin(replace_data(options, &data_dir, volume)).await {
-                // The marker exists already, so a full disk must not hide the cause.
+                // The marker exists already. Ignore a failure to update it, which would hide the real error.
                 let _ = write(&failed, &error.to_string(), volume);
                 return Err(error);
             }
@@ -152,12 +152,11 @@ async fn replace_data(options: &Options, data_dir: &Path, volume: &Path) -> Resu
 }
 
 impl Options {
-    /// The DNS name of a pod.
     fn host(&self, pod: &str) -> Option<String> {
         Some(format!("{pod}.{}", self.peers_dns.as_ref()?.trim_matches('.')))
     }
 
-    /// A pod as an entry of a list of replicas.
+    /// The pod's `NAME=HOST` entry for `--replicas`.
     fn entry(&self, pod: &str) -> Option<String> {
         Some(format!("{pod}={}", self.host(pod)?))
     }
@@ -165,7 +164,7 @@ impl Options {
 
 /// Whether the data is that of a member with an address in another namespace.
 fn is_copy(options: &Options, data_dir: &Path) -> bool {
-    let (Some(host), Ok(recovery)) = (options.host(&options.name), open(options, data_dir)) else {
+    let (Some(host), Ok(recovery)) = (options.host(&options.name), open_recovery(options, data_dir)) else {
         return false;
     };
     let node = recovery.identity().node;
@@ -192,7 +191,7 @@ fn restore_request(options: &Options, file: &Path, data_dir: &Path) -> Restore {
     }
 }
 
-fn open(options: &Options, data_dir: &Path) -> Result<Recovery, Error> {
+fn open_recovery(options: &Options, data_dir: &Path) -> Result<Recovery, Error> {
     let name = MemberName::new(&options.name).map_err(|error| Error::Usage(error.to_string()))?;
     Recovery::open(data_dir, &name).map_err(|error| Error::Failed(chain(&error)))
 }
@@ -202,7 +201,7 @@ async fn recover(options: &Options, data_dir: &Path) -> Result<(), Error> {
     // The volume may be a copy from another namespace, so the member gets this pod's address.
     let listed = options.entry(name).map(|entry| parse_list(&entry, None));
     let listed = listed.transpose().map_err(Error::Usage)?.unwrap_or_default();
-    let recovery = open(options, data_dir)?;
+    let recovery = open_recovery(options, data_dir)?;
     let last = recovery.last();
     let recovered = recovery.run(listed.first()).await;
     let recovered = recovered.map_err(|error| Error::Failed(chain(&error)))?;
@@ -219,7 +218,7 @@ fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Error> {
         return Ok(());
     }
     let replaced = volume.join("replaced");
-    // An interrupted run may have taken the name.
+    // An interrupted run may already have created a directory of this name.
     let mut target = replaced.join(key);
     while target.exists() {
         target.as_mut_os_string().push("-again");

@@ -1,4 +1,4 @@
-//! The stored progress of a restore or a recovery.
+//! The stored progress of a rebuild, which is a restore or a recovery.
 //!
 //! A pod's init container changes its data only while the pod is pending here. A marker on the volume alone
 //! would be lost with the volume, and the pod would then be restored a second time, into a cluster whose
@@ -18,7 +18,7 @@ pub struct Progress {
     /// When the rebuild started, in Unix microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) started_us: Option<u64>,
-    /// Why the rebuild ended without finishing. It never continues after that.
+    /// Why the rebuild ended without finishing. A failed rebuild never continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
 }

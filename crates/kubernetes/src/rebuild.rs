@@ -1,4 +1,4 @@
-//! Starts, follows and ends a restore or a recovery. `rebuild_plan` chooses the steps of one that is running.
+//! Starts, tracks and ends a rebuild (a restore or a recovery). `rebuild_plan` chooses its steps.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -31,7 +31,7 @@ impl RebuildRequest {
             return Ok(());
         };
         note(&format!("verifying {}", file.display()));
-        // On another thread, so that a signal ends this process before it records anything.
+        // Verify on another thread, so that a signal can end this process before it records anything.
         let verify = self.verify_backup;
         let verified = tokio::task::spawn_blocking(move || verify(&file)).await;
         verified.map_err(|error| Error::Failed(error.to_string()))?
@@ -93,8 +93,8 @@ pub(crate) async fn advance(
     Err(Error::Retry(format!("{name}: {line}")))
 }
 
-/// The first record of a rebuild. One that must not run is recorded as failed, because its pods cannot start
-/// without a record.
+/// The initial progress record of a rebuild. A rebuild that must not run is recorded as failed, because its
+/// pods cannot start without a record.
 async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -> Result<Progress, Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let progress = Progress {

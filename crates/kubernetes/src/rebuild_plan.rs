@@ -1,4 +1,4 @@
-//! Chooses the next step of a restore or a recovery that has been recorded. No I/O.
+//! Chooses the next step of a running rebuild (a restore or a recovery). No I/O.
 
 use crate::progress::Progress;
 use crate::stateful_set::{InitState, Pod, Rebuild, StatefulSet};
@@ -10,11 +10,11 @@ pub(crate) enum Step {
     Wait(String),
     /// Store this progress.
     Record(Progress),
-    /// Delete these pods, so that their successors run the init container.
+    /// Delete these pods, so that their replacements run the init container.
     Delete(Vec<Pod>),
 }
 
-/// Why a recovery must not start. Beside a working majority, it would create a second cluster.
+/// Why a recovery must not start. While a majority still works, it would create a second cluster.
 pub(crate) fn reason_not_to_recover(set: &StatefulSet, rebuild: &str) -> Option<String> {
     let mut unchanged = set.pods.iter().filter(|pod| !pod.is_prepared(rebuild));
     let ready = unchanged.find(|pod| pod.is_ready)?;
@@ -50,7 +50,7 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
         let existing = next_pods.iter().filter_map(|name| set.pod(name));
         existing.filter(|pod| !pod.is_terminating)
     };
-    // The kubelet would retry a pod that had to wait only after minutes.
+    // Also restart the pods that waited for the first pod, because the kubelet's own retry takes minutes.
     let is_stale = |pod: &&Pod| pod.is_outdated || pod.init == InitState::Postponed;
     let stale: Vec<Pod> = pods().filter(is_stale).cloned().collect();
     if !stale.is_empty() {
@@ -139,7 +139,7 @@ mod tests {
     fn a_failure_of_the_first_pod_ends_the_rebuild() {
         let (mut set, rebuild, mut progress) = started(None);
         set.pods[0].is_outdated = false;
-        set.pods[0].init = InitState::Prepared("an earlier one".to_owned());
+        set.pods[0].init = InitState::Prepared("an earlier rebuild".to_owned());
         assert!(matches!(next(&set, &rebuild, &progress), Step::Wait(_)));
         set.pods[0].init = InitState::Failed("no such file".to_owned());
         assert!(run(&mut set, &rebuild, &mut progress).is_empty());

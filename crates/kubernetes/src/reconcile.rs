@@ -32,7 +32,7 @@ pub struct Options {
     pub watch: bool,
     /// Change nothing, and fail unless the cluster is healthy.
     pub check: bool,
-    /// The rebuild that may be started.
+    /// The rebuild (a restore or a recovery) that may be started.
     pub request: RebuildRequest,
 }
 
@@ -78,15 +78,15 @@ struct Reconciler<'a> {
     api: &'a Api,
     options: &'a Options,
     connection: &'a dyn Connection,
-    /// The cluster in which authentication has been enabled. A restore creates another, with the backup's
-    /// users.
+    /// The id of the cluster in which authentication has been enabled. A restore creates a new cluster, with
+    /// the backup's users.
     authenticated: Option<String>,
-    /// The uids of the pods whose claims have been protected.
+    /// The uids of the pods whose PersistentVolumeClaims `claims::protect` has already handled.
     protected: BTreeSet<String>,
 }
 
 impl Reconciler<'_> {
-    /// Takes at most one step. Ends with [`Error::Retry`] if another should follow, and otherwise
+    /// Takes at most one step. Ends with [`Error::Retry`] if another step should follow, and otherwise
     /// returns a summary.
     async fn pass(&mut self) -> Result<String, Error> {
         let Options {
@@ -99,11 +99,11 @@ impl Reconciler<'_> {
         let mut records = Records::read(self.api, &set).await?;
         let failed_rebuild = match rebuild::advance(self.api, &mut records, &set, request).await? {
             Some(failure) if !watch && !request.rollback => return Err(failure),
-            // The pods must still be updated and scaled.
+            // Continue after a failed rebuild, because the pods must still be updated and scaled.
             other => other,
         };
         self.protect_claims(&set).await?;
-        // A client is tied to one cluster id, which a rebuild changes, so each pass has its own.
+        // A client is tied to one cluster id, which a rebuild changes, so each iteration creates a client.
         let client = self.connection.client()?;
         let pass = Pass {
             api: self.api,

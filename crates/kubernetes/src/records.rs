@@ -1,5 +1,5 @@
-//! The reconciler's persistent state, in the ConfigMap `NAME-rebuilds`: the progress of rebuilds, and removals of
-//! members.
+//! The reconciler's persistent state, in the ConfigMap `NAME-rebuilds`: the progress of rebuilds (restores
+//! and recoveries), and removals of members.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::stateful_set::StatefulSet;
 
 const REMOVAL_PREFIX: &str = "removal.";
 
-/// A member whose removal has been requested, and whose claim has not been deleted yet.
+/// A member whose removal has been requested, and whose PersistentVolumeClaim has not been deleted yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removal {
-    /// Only this cluster can confirm the removal. After a recovery, the claim may hold the best copy of the
-    /// data.
+    /// The id of the only cluster that may confirm the removal. After a recovery creates a new cluster, the
+    /// claim may hold the best copy of the data.
     pub(crate) cluster: String,
     /// The uid of the claim, unless the RBAC Role of an earlier chart forbade reading it.
     pub(crate) claim: Option<String>,
@@ -27,11 +27,11 @@ pub(crate) struct Removal {
 pub(crate) struct Records<'a> {
     api: &'a Api,
     name: String,
-    /// A write fails if the ConfigMap has changed since, so that a reconciler that is being replaced undoes
-    /// nothing.
+    /// The `resourceVersion` last seen. A write fails if the ConfigMap has changed since, so that an outgoing
+    /// reconciler cannot overwrite the records of its replacement.
     version: Value,
     rebuilds: BTreeMap<String, Progress>,
-    /// By the name of the pod.
+    /// Keyed by pod name.
     pub(crate) removals: BTreeMap<String, Removal>,
 }
 

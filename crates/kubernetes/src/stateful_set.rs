@@ -5,11 +5,11 @@ use serde_json::Value;
 pub(crate) const VOTERS_MAX: usize = 5;
 
 /// Annotations of the pod template that name the configured restore or recovery. The chart of 0.2.0 sets only
-/// the second.
+/// the second annotation.
 const REBUILD_ANNOTATIONS: [&str; 2] = ["quorate/rebuild-name", "quorate/rebuild"];
 /// For a recovery, this annotation names the pod whose data is kept.
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
-/// On the StatefulSet while a CronJob backs it up.
+/// This annotation is on the StatefulSet while a CronJob is configured to back it up.
 const BACKUPS_ANNOTATION: &str = "quorate/backups";
 /// The exit code of an init container that waits for another pod.
 const EXIT_POSTPONED: i64 = 3;
@@ -40,14 +40,14 @@ pub(crate) struct Rebuild {
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) uid: String,
-    /// It was made from an earlier template.
+    /// The pod was created from an earlier template.
     pub(crate) is_outdated: bool,
     pub(crate) is_scheduled: bool,
     pub(crate) is_terminating: bool,
     /// The replica's process runs.
     pub(crate) is_running: bool,
     pub(crate) has_restarted: bool,
-    /// False while it terminates.
+    /// False while the pod terminates.
     pub(crate) is_ready: bool,
     pub(crate) init: InitState,
     /// Why Kubernetes has not started the replica.
@@ -57,7 +57,7 @@ pub(crate) struct Pod {
 /// The state of a pod's init container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum InitState {
-    /// There is none, or it has not ended yet.
+    /// The pod has no init container, or the container has not exited yet.
     #[default]
     Unfinished,
     /// It ended because another pod must go first.

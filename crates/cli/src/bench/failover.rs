@@ -62,7 +62,7 @@ pub(super) struct Arguments {
     pub(super) result: ResultFlags,
 }
 
-fn log(filter: &str) -> Result<(), Failure> {
+fn start_logging(filter: &str) -> Result<(), Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::Usage(format!("--log {filter:?}: {error}"));
     let filter = EnvFilter::try_new(filter).map_err(|error| failed(&error))?;
     let lines = tracing_subscriber::fmt()
@@ -73,7 +73,7 @@ fn log(filter: &str) -> Result<(), Failure> {
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     if let Some(filter) = &arguments.log {
-        log(filter)?;
+        start_logging(filter)?;
     }
     let options = Options {
         program: program()?,

@@ -1,4 +1,4 @@
-//! What every benchmark command needs: its flags for the result, progress output and Ctrl-C.
+//! Helpers for all benchmark commands: the result flags, progress output and Ctrl-C handling.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         Benchmark::Sessions(arguments) => &arguments.result,
         Benchmark::Workers(arguments) => &arguments.result,
     };
-    // Check that the file is writable before the long run.
+    // Check that the `--json` file is writable before the long run.
     result.append("")?;
     // The replicas and the workers inherit the limit.
     raise_open_files_limit();

@@ -1,4 +1,4 @@
-//! `quorate bench sessions`.
+//! `quorate bench sessions`: measures the cost of many worker sessions, and their recovery after a failover.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `quorate bench timestamps`.
+//! `quorate bench timestamps`: measures timestamp and id throughput, and the outage in a failover.
 
 use std::time::Duration;
 

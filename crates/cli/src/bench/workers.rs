@@ -1,4 +1,4 @@
-//! `quorate bench workers`.
+//! `quorate bench workers`: measures a cluster with many collections, segments and workers.
 
 use clap::Args;
 use quorate_bench::WorkerOptions;

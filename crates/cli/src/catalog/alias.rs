@@ -1,4 +1,4 @@
-//! `quorate catalog alias`.
+//! `quorate catalog alias`: creates, changes, drops and shows the aliases of collections.
 
 use quorate_client::{Client, v1};
 

@@ -1,4 +1,4 @@
-//! `quorate catalog collection`.
+//! `quorate catalog collection`: creates, changes, drops and shows collections.
 
 use std::path::PathBuf;
 

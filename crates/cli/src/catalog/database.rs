@@ -1,4 +1,4 @@
-//! `quorate catalog database`.
+//! `quorate catalog database`: creates, changes, drops and shows databases.
 
 use quorate_client::{Client, v1};
 

@@ -1,4 +1,4 @@
-//! `quorate catalog partition`.
+//! `quorate catalog partition`: creates, drops and shows the partitions of a collection.
 
 use quorate_client::{Client, v1};
 

@@ -54,7 +54,7 @@ struct Read<V> {
 
 /// How long ago the replica heard from the leader, if it reported that.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Contact(Option<Duration>);
+struct LeaderContact(Option<Duration>);
 
 macro_rules! reads {
     ($($method:ident($request:ident) -> $response:ident;)*) => {
@@ -65,7 +65,7 @@ macro_rules! reads {
                         Self::Leader(root) => (root.$method(request).await?, None),
                         Self::Any(root) => {
                             let stale = root.$method(request).await?;
-                            (stale.answer, Some(Contact(stale.leader_contact)))
+                            (stale.answer, Some(LeaderContact(stale.leader_contact)))
                         }
                     };
                     let position = Position::of(response.position, contact);
@@ -102,9 +102,9 @@ impl Freshness {
 }
 
 impl Position {
-    fn of(position: Option<v1::ReadPosition>, contact: Option<Contact>) -> Self {
+    fn of(position: Option<v1::ReadPosition>, contact: Option<LeaderContact>) -> Self {
         let position = position.unwrap_or_default();
-        let age = contact.and_then(|Contact(age)| age);
+        let age = contact.and_then(|LeaderContact(age)| age);
         Self {
             revision: position.revision,
             applied_index: position.applied_index,
@@ -152,7 +152,7 @@ impl Position {
     }
 }
 
-/// A page of a listing, and the token of the next.
+/// A page of a listing, and the token of the next page.
 pub(super) struct Paged<T> {
     pub(super) rows: Vec<T>,
     pub(super) next_token: String,
@@ -237,14 +237,14 @@ mod tests {
         let cases = [
             (None, None),
             (
-                Some(Contact(None)),
+                Some(LeaderContact(None)),
                 Some(
                     "stale read: revision 7, log index 12; the replica did not report its last contact \
                      with the leader",
                 ),
             ),
             (
-                Some(Contact(Some(Duration::from_millis(20)))),
+                Some(LeaderContact(Some(Duration::from_millis(20)))),
                 Some(
                     "stale read: revision 7, log index 12; the replica last heard from the leader 20 ms \
                      ago",
@@ -255,7 +255,7 @@ mod tests {
             let text = Position::of(position, contact).staleness();
             assert_eq!(text.as_deref(), want);
         }
-        let huge = Position::of(None, Some(Contact(Some(Duration::MAX))));
+        let huge = Position::of(None, Some(LeaderContact(Some(Duration::MAX))));
         assert_eq!(huge.leader_contact_ms, Some(u64::MAX));
     }
 }

@@ -116,7 +116,6 @@ impl Field {
     }
 }
 
-/// Reads the schema in a file.
 pub(super) fn read(path: &Path) -> Result<v1::Schema, Failure> {
     let invalid = |why: String| Failure::Usage(format!("--schema {}: {why}", path.display()));
     let mut json = Vec::new();
@@ -147,11 +146,11 @@ fn parse(json: &[u8]) -> Result<v1::Schema, String> {
 mod tests {
     use super::*;
 
-    const WHOLE: &str = r#"{"fields":[{"id":100,"name":"id","description":"","data_type":"int64","element_type":null,"primary_key":true,"auto_id":true,"partition_key":false,"nullable":false,"default_value":null,"dimension":0,"max_length":0,"max_capacity":0,"properties":{}},{"id":101,"name":"tags","description":"what it is","data_type":"array","element_type":"varchar","primary_key":false,"auto_id":false,"partition_key":false,"nullable":true,"default_value":null,"dimension":0,"max_length":64,"max_capacity":8,"properties":{"a":"b"}},{"id":102,"name":"year","description":"","data_type":"int16","element_type":null,"primary_key":false,"auto_id":false,"partition_key":true,"nullable":false,"default_value":1999,"dimension":0,"max_length":0,"max_capacity":0,"properties":{}}],"dynamic_fields":true}"#;
+    const SCHEMA_JSON: &str = r#"{"fields":[{"id":100,"name":"id","description":"","data_type":"int64","element_type":null,"primary_key":true,"auto_id":true,"partition_key":false,"nullable":false,"default_value":null,"dimension":0,"max_length":0,"max_capacity":0,"properties":{}},{"id":101,"name":"tags","description":"what it is","data_type":"array","element_type":"varchar","primary_key":false,"auto_id":false,"partition_key":false,"nullable":true,"default_value":null,"dimension":0,"max_length":64,"max_capacity":8,"properties":{"a":"b"}},{"id":102,"name":"year","description":"","data_type":"int16","element_type":null,"primary_key":false,"auto_id":false,"partition_key":true,"nullable":false,"default_value":1999,"dimension":0,"max_length":0,"max_capacity":0,"properties":{}}],"dynamic_fields":true}"#;
 
     #[test]
     fn printed_schema_can_be_parsed_again() {
-        let mut message = parse(WHOLE.as_bytes()).expect("a schema");
+        let mut message = parse(SCHEMA_JSON.as_bytes()).expect("a schema");
         assert_eq!(message.fields[1].element_type(), v1::DataType::Varchar);
         assert!(
             message.fields.iter().all(|field| field.id == 0),
@@ -160,7 +159,7 @@ mod tests {
         for (id, field) in (100..).zip(&mut message.fields) {
             field.id = id;
         }
-        assert_eq!(serde_json::to_string(&Schema::of(&message)).unwrap(), WHOLE);
+        assert_eq!(serde_json::to_string(&Schema::of(&message)).unwrap(), SCHEMA_JSON);
     }
 
     #[test]
@@ -183,7 +182,7 @@ mod tests {
         let deep = "[".repeat(100_000);
         let cases = [
             (
-                "nothing",
+                "an empty file",
                 "",
                 "is not a schema: EOF while parsing a value at line 1 column 0",
             ),
@@ -192,10 +191,10 @@ mod tests {
                 "fields: []",
                 "is not a schema: expected ident at line 1 column 2",
             ),
-            ("another thing", "[]", "is not a schema: invalid length 0"),
+            ("an array", "[]", "is not a schema: invalid length 0"),
             ("no fields", "{}", "is not a schema: missing field `fields`"),
             (
-                "a typing error",
+                "a misspelled key",
                 r#"{"fields":[],"dynamic":true}"#,
                 "is not a schema: unknown field `dynamic`",
             ),
@@ -210,7 +209,7 @@ mod tests {
                 "fields[0] (\"a\"): \"int\" is not a type; use one of bool",
             ),
             (
-                "no type at all",
+                "the type `unspecified`",
                 r#"{"fields":[{"name":"a","data_type":"unspecified"}]}"#,
                 "fields[0] (\"a\"): \"unspecified\" is not a type",
             ),
@@ -225,11 +224,11 @@ mod tests {
                 "fields[0] (\"a\"): the default \"x\" is not a 64-bit integer",
             ),
             (
-                "too much",
+                "the file is too large",
                 &huge,
                 "is larger than the request limit of 1638400 bytes",
             ),
-            ("too deep", &deep, "is not a schema: "),
+            ("nested too deeply", &deep, "is not a schema: "),
         ];
         for (name, json, want) in cases {
             let error = parse(json.as_bytes()).expect_err(name);

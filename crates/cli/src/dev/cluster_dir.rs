@@ -1,7 +1,7 @@
 //! The cluster's directory: a temporary one, or one that the user named.
 //!
-//! A temporary directory is removed on drop, even after a panic. A named one must be empty or hold a cluster
-//! of the same size, and only one process can use it at a time.
+//! A temporary directory is removed on drop, even after a panic. A user's directory must be empty or hold a
+//! cluster of the same size, and only one process can use it at a time.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -21,16 +21,15 @@ pub(super) enum ClusterDirError {
     #[error("{} is not empty and was not created by quorate dev; choose an empty or new directory", .0.display())]
     Foreign(PathBuf),
     /// The directory holds a cluster of another size.
-    #[error("{} holds a cluster of {held} replicas; use --replicas {held}, or another directory", .path.display())]
+    #[error("{} holds a cluster of {existing} replicas; use --replicas {existing}, or another directory", .path.display())]
     Size {
         path: PathBuf,
         /// How many replicas have their data there.
-        held: usize,
+        existing: usize,
     },
     /// Another `quorate dev` has locked the directory.
     #[error("{} is in use by another quorate dev; stop that one or choose another directory", .0.display())]
     InUse(PathBuf),
-    /// An I/O error.
     #[error("the directory {} cannot be used: {cause}", .path.display())]
     Io { path: PathBuf, cause: io::Error },
 }
@@ -83,9 +82,9 @@ impl ClusterDir {
             Err(TryLockError::WouldBlock) => return Err(ClusterDirError::InUse(path)),
             Err(TryLockError::Error(cause)) => return Err(io_error(cause)),
         }
-        let held = REPLICAS.iter().filter(|name| path.join(name).is_dir()).count();
-        if held != 0 && held != replicas {
-            return Err(ClusterDirError::Size { path, held });
+        let existing = REPLICAS.iter().filter(|name| path.join(name).is_dir()).count();
+        if existing != 0 && existing != replicas {
+            return Err(ClusterDirError::Size { path, existing });
         }
         Ok(Self {
             path,
@@ -130,7 +129,7 @@ mod tests {
     fn temporary_directory_is_removed_unless_kept() {
         let dir = ClusterDir::temporary().expect("the directory is created");
         let path = dir.path().to_owned();
-        std::fs::write(path.join("file"), "x").expect("written");
+        std::fs::write(path.join("file"), "x").expect("the file is written");
         drop(dir);
         assert!(!path.exists());
 
@@ -138,42 +137,42 @@ mod tests {
         kept.keep();
         let path = kept.path().to_owned();
         assert!(!kept.is_temporary());
-        kept.close().expect("nothing to do");
+        kept.close().expect("a kept directory is closed");
         assert!(path.exists());
-        std::fs::remove_dir_all(path).expect("removed");
+        std::fs::remove_dir_all(path).expect("the directory is removed");
     }
 
     #[test]
     fn named_directory_is_locked_and_checked() {
         let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("new/cluster");
-        let dir = ClusterDir::open(&path, 3).expect("it is made");
+        let dir = ClusterDir::open(&path, 3).expect("the directory is created");
         assert!(matches!(
             ClusterDir::open(&path, 3),
             Err(ClusterDirError::InUse(_))
         ));
         for name in ["a", "b", "c"] {
-            std::fs::create_dir(dir.path().join(name)).expect("made");
+            std::fs::create_dir(dir.path().join(name)).expect("the directory is created");
         }
         drop(dir);
         assert!(matches!(
             ClusterDir::open(&path, 5),
-            Err(ClusterDirError::Size { held: 3, .. })
+            Err(ClusterDirError::Size { existing: 3, .. })
         ));
         ClusterDir::open(&path, 3)
-            .expect("again")
+            .expect("the directory can be reopened")
             .close()
-            .expect("it stays");
+            .expect("the directory is closed");
         assert!(path.exists());
 
         let foreign = root.path().join("foreign");
-        std::fs::create_dir(&foreign).expect("made");
-        std::fs::write(foreign.join("thesis.tex"), "").expect("written");
+        std::fs::create_dir(&foreign).expect("the directory is created");
+        std::fs::write(foreign.join("thesis.tex"), "").expect("the file is written");
         let error = ClusterDir::open(&foreign, 3).expect_err("it holds other files");
         assert!(error.to_string().contains("is not empty"), "{error}");
 
         let file = root.path().join("file");
-        std::fs::write(&file, "").expect("written");
+        std::fs::write(&file, "").expect("the file is written");
         let error = ClusterDir::open(&file, 3).expect_err("it is a file");
         assert!(matches!(error, ClusterDirError::Io { .. }), "{error}");
     }

@@ -10,7 +10,6 @@ const ECHO_CHARS_MAX: usize = 40;
 /// The commands, as one line of help.
 pub(super) const HELP: &str = "kill|pause|resume|stop|start NAME|leader, kill worker|WORKER, transfer [NAME], status, help, quit (stop is SIGTERM, pause SIGSTOP)";
 
-/// A command from the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
     /// Act on a replica. Never holds [`Action::Transfer`].

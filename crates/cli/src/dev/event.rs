@@ -1,4 +1,4 @@
-//! The events that update the state. Everything on the screen comes from them.
+//! The events that update the state of `quorate dev`. Everything on its screen comes from them.
 
 use quorate_client::v1;
 

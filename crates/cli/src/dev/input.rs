@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crossterm::event::{Event as Terminal, KeyEventKind};
+use crossterm::event::{Event as TerminalEvent, KeyEventKind};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::mpsc;
 
@@ -86,10 +86,10 @@ fn read_keys(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
         let input = match crossterm::event::poll(POLL_INTERVAL) {
             Ok(false) => continue,
             Ok(true) => match crossterm::event::read() {
-                Ok(Terminal::Key(key)) if key.kind != KeyEventKind::Release => {
+                Ok(TerminalEvent::Key(key)) if key.kind != KeyEventKind::Release => {
                     command::parse_key(key.code, key.modifiers).map(UserInput::Command)
                 }
-                Ok(Terminal::Resize(..)) => Some(UserInput::Resized),
+                Ok(TerminalEvent::Resize(..)) => Some(UserInput::Resized),
                 Ok(_) => None,
                 Err(_) => return,
             },
@@ -124,9 +124,9 @@ fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
             Err(_) => return,
         };
         let complete = if read == 0 {
-            lines.rest()
+            lines.finish()
         } else {
-            lines.take(&bytes[..read])
+            lines.feed(&bytes[..read])
         };
         for line in complete {
             let input = match command::parse_line(&line) {
@@ -151,7 +151,7 @@ struct Lines {
 }
 
 impl Lines {
-    fn take(&mut self, bytes: &[u8]) -> Vec<String> {
+    fn feed(&mut self, bytes: &[u8]) -> Vec<String> {
         let mut complete = Vec::new();
         for byte in bytes {
             if *byte == b'\n' {
@@ -165,8 +165,8 @@ impl Lines {
     }
 
     /// Returns the last line, which has no newline.
-    fn rest(&mut self) -> Vec<String> {
-        self.take(b"\n")
+    fn finish(&mut self) -> Vec<String> {
+        self.feed(b"\n")
     }
 }
 
@@ -177,14 +177,14 @@ mod tests {
     #[test]
     fn bytes_become_lines() {
         let mut unterminated = Lines::default();
-        assert!(unterminated.take(b"quit").is_empty());
-        assert_eq!(unterminated.rest(), ["quit"]);
+        assert!(unterminated.feed(b"quit").is_empty());
+        assert_eq!(unterminated.finish(), ["quit"]);
 
         let mut lines = Lines::default();
-        assert_eq!(lines.take(b"kill a\npau"), ["kill a"]);
-        assert_eq!(lines.take(b"se b\n\n\xff\n"), ["pause b", "", "\u{fffd}"]);
+        assert_eq!(lines.feed(b"kill a\npau"), ["kill a"]);
+        assert_eq!(lines.feed(b"se b\n\n\xff\n"), ["pause b", "", "\u{fffd}"]);
         let long = vec![b'x'; 5_000];
-        assert!(lines.take(&long).is_empty());
-        assert_eq!(lines.take(b"\n"), ["x".repeat(LINE_BYTES_MAX)]);
+        assert!(lines.feed(&long).is_empty());
+        assert_eq!(lines.feed(b"\n"), ["x".repeat(LINE_BYTES_MAX)]);
     }
 }

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-/// The capacity of the queue in line mode.
+/// The capacity of the queue for plain lines.
 const QUEUE: usize = 1_024;
-/// The capacity of the queue in screen mode: one frame waits while another is written.
+/// The capacity of the queue for the live screen: one frame waits while another is written.
 const FRAMES: usize = 1;
 /// How long to wait at exit for a blocked output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +64,6 @@ impl Output {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// Writes a line.
     pub(super) fn text(&mut self, line: &str) {
         let line = match self.lost {
             0 => format!("{line}\n"),

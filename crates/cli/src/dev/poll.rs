@@ -1,6 +1,6 @@
 //! Polls each replica's status four times a second, and reports leader changes as they happen.
 //!
-//! Each replica has its own poller, with one request in flight, so a paused replica delays only its own row.
+//! Each replica has its own poller, with one request in flight, so a paused replica delays no other poller.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use super::state::State;
 pub(super) struct ProcessControl {
     /// Replicas that were killed or stopped, and have not exited yet.
     exiting: BTreeSet<usize>,
-    /// Those of `exiting` that must be started once they have exited.
+    /// The replicas in `exiting` that must be started once they have exited.
     deferred_starts: BTreeSet<usize>,
 }
 

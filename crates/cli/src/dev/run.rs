@@ -77,9 +77,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// The client port of the first replica; `None` for a random one.
-fn client_port(given: Option<u16>, default: u16) -> Result<Option<u16>, Failure> {
+fn client_port(requested: Option<u16>, default: u16) -> Result<Option<u16>, Failure> {
     let probe = |port| TcpListener::bind(("127.0.0.1", port)).map(|_| port);
-    match given {
+    match requested {
         None => Ok(probe(default).ok()),
         Some(0) => Ok(None),
         Some(port) => probe(port).map(Some).map_err(|error| {
@@ -155,7 +155,7 @@ fn kill(cluster: &Cluster) {
 struct Runner<'a> {
     cluster: &'a Cluster,
     client: Client,
-    load: Client,
+    load_client: Client,
     ui: &'a mut Ui,
     state: &'a mut State,
     processes: ProcessControl,
@@ -178,7 +178,7 @@ impl<'a> Runner<'a> {
         Ok(Self {
             client: cluster.client()?,
             // The load has its own client, as an application would.
-            load: cluster.client()?,
+            load_client: cluster.client()?,
             cluster,
             ui,
             state,
@@ -217,7 +217,7 @@ impl<'a> Runner<'a> {
         self.workers.shutdown().await;
         self.tasks.shutdown().await;
         self.client.close().await;
-        self.load.close().await;
+        self.load_client.close().await;
         result
     }
 
@@ -268,8 +268,8 @@ impl<'a> Runner<'a> {
                     }
                     ui::refresh(self.ui, self.state);
                 }
-                taken = self.event_receiver.recv_many(&mut batch, BATCH) => {
-                    debug_assert!(taken > 0, "this task keeps a sender");
+                received = self.event_receiver.recv_many(&mut batch, BATCH) => {
+                    debug_assert!(received > 0, "this task keeps a sender");
                     for (at, event) in batch.drain(..) {
                         self.state.apply(at, event);
                     }
@@ -297,19 +297,19 @@ impl<'a> Runner<'a> {
         for number in 0..self.worker_count {
             let control = self.control.subscribe();
             self.workers.spawn(workers::run(
-                self.load.clone(),
+                self.load_client.clone(),
                 number,
                 self.events.clone(),
                 control,
             ));
         }
         self.tasks
-            .spawn(writes::run(self.load.clone(), self.events.clone()));
+            .spawn(writes::run(self.load_client.clone(), self.events.clone()));
         self.tasks
-            .spawn(reads::run(self.load.clone(), self.events.clone()));
+            .spawn(reads::run(self.load_client.clone(), self.events.clone()));
         if self.worker_count > 0 {
             self.tasks
-                .spawn(rows::run(self.load.clone(), self.events.clone()));
+                .spawn(rows::run(self.load_client.clone(), self.events.clone()));
         }
         let seeds = self.cluster.seeds().join(",");
         if let Some(first) = self.cluster.processes().first() {
@@ -405,7 +405,7 @@ impl<'a> Runner<'a> {
                 .transfer_leadership(to)
                 .await;
             if let Err(error) = response {
-                // This fails only during shutdown.
+                // Ignore the result: sending the event fails only during shutdown.
                 emit(
                     &events,
                     Event::Message(Tone::Bad, format!("the leadership transfer failed: {error}")),

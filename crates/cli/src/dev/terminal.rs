@@ -28,7 +28,6 @@ pub(super) fn is_attached() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal()
 }
 
-/// Columns and lines.
 pub(super) fn size() -> (usize, usize) {
     let (columns, lines) = crossterm::terminal::size().unwrap_or(SIZE_DEFAULT);
     (usize::from(columns), usize::from(lines))
@@ -132,6 +131,7 @@ mod tests {
     fn nothing_is_cleared_after_the_text() {
         let lines = [Line::of(Tone::Plain, "x".repeat(80))];
         let frame = String::from_utf8(frame(&lines, true)).expect("text");
+        // The escape sequences that clear a line and the screen end in K and J.
         let (_, after) = frame.rsplit_once('x').expect("the text");
         assert!(!after.contains('K') && !after.contains('J'), "{after:?}");
     }

@@ -1,4 +1,4 @@
-//! The user interface: a live screen on a terminal, or plain lines.
+//! The user interface: a live screen on a terminal, or plain lines (line mode).
 
 use std::io;
 

@@ -109,7 +109,7 @@ impl MemberList {
         &self.0
     }
 
-    /// The members of this name, or else the one of this node id.
+    /// The members with this name, or else the member with this node id.
     fn find(&self, text: &str) -> Vec<&Member> {
         let named: Vec<&Member> = self.0.iter().filter(|member| member.name == text).collect();
         if !named.is_empty() {

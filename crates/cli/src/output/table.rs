@@ -33,7 +33,7 @@ pub(crate) const fn right(title: &'static str) -> Column {
 pub(crate) struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
-    /// Column widths of the first chunk, which are the minimum for later ones. `None` until it is taken.
+    /// Column widths of the first chunk, which are the minimum for later ones. `None` before the first.
     widths: Option<Vec<u16>>,
 }
 

@@ -1,4 +1,4 @@
-//! The command line reference, from the clap definitions.
+//! Generates the command line reference from the clap definitions.
 
 use clap::{Arg, Command};
 use quorate_config::environment::Environment;

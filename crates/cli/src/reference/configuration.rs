@@ -1,4 +1,4 @@
-//! The configuration reference, from the table of settings.
+//! Generates the configuration reference from the table of settings.
 
 use quorate_config::SETTINGS;
 

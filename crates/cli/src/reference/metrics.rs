@@ -1,4 +1,4 @@
-//! The metrics reference, from `/metrics` of a running leader.
+//! Generates the metrics reference from `/metrics` of a running leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,8 +47,8 @@ pub(super) async fn page() -> String {
     INTRODUCTION.to_owned() + &table.expect("a leader has a sample of every metric")
 }
 
-/// Labels are known only from samples, and some metrics have samples only on a leader that has reached its
-/// peers.
+/// Polls the replicas until one has a sample of every metric. Labels are known only from samples, and some
+/// metrics have samples only on a leader that is connected to its peers.
 async fn complete_table(replicas: &[Coordinator]) -> String {
     for replica in replicas {
         replica.ready().await.unwrap();
@@ -78,7 +78,7 @@ async fn request(address: &str, method_and_path: &str) -> String {
     response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
-/// `None` if a metric has no sample.
+/// Converts the text of `/metrics` to a Markdown table. Returns `None` if a metric has no sample.
 fn table(text: &str) -> Option<String> {
     let mut rows = BTreeSet::new();
     for family in text.split("# HELP ").skip(1) {
@@ -107,7 +107,7 @@ fn labels(samples: &[&str]) -> String {
     }
     labels.remove("le");
     let describe = |(name, values)| match name {
-        // Their values depend on the replica and on the calls that it has served.
+        // Omit these labels' values, which depend on the replica and on the calls that it has served.
         "Local" | "Remote" | "cluster_version" | "holder" | "node" | "role" | "server_id"
         | "server_version" | "version" => format!("`{name}`"),
         _ if str::starts_with(name, "grpc_") => format!("`{name}`"),

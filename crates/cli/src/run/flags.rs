@@ -134,7 +134,7 @@ enum Restart {
     Never,
 }
 
-/// A bare number counts in seconds, as in keepalived.
+/// A number without a unit is in seconds, as in keepalived.
 fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let duration = value::duration(text, Some(Duration::from_secs(1)))?;
     if (min..=max).contains(&duration) {
@@ -162,9 +162,9 @@ fn ttl(text: &str) -> Result<Duration, String> {
 
 impl CheckFlags {
     fn into_checks(self, starts_service: bool) -> Result<Vec<Check>, String> {
-        let of_service = self.check.into_iter().map(|command| (command, !starts_service));
-        let of_host = self.host_check.into_iter().map(|command| (command, true));
-        let checks = of_service.chain(of_host).map(|(command, is_host_check)| Check {
+        let service_checks = self.check.into_iter().map(|command| (command, !starts_service));
+        let host_checks = self.host_check.into_iter().map(|command| (command, true));
+        let checks = service_checks.chain(host_checks).map(|(command, is_host_check)| Check {
             command,
             interval: self.check_interval,
             timeout: self.check_timeout,

@@ -1,4 +1,4 @@
-//! A log that never blocks the supervisor. A thread writes to standard error, and lines are dropped while it is stuck.
+//! Non-blocking logging for `quorate run`. A thread writes to standard error; a full queue drops lines.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;

@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     if let Some(path) = &arguments.from_keepalived {
         return keepalived::print(path);
     }
-    // One thread, so that the renewals stop if the supervisor blocks.
+    // Use one thread, so that the role's lease is no longer renewed if the supervisor blocks.
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
     let log = Log::start()?;
@@ -85,7 +85,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             Err(Error::Cluster(error)) => Err(Failure::from(*error)),
         }
     });
-    // Printing the error directly could block for ever.
+    // Send the error through the log, because writing to standard error directly could block forever.
     let code = ended.unwrap_or_else(|failure| {
         log.send(format!("quorate: {}\n", plain(&failure.to_string())).into_bytes());
         failure.code()
@@ -111,11 +111,12 @@ fn supervisor(arguments: Arguments) -> Result<LocalBoxFuture<'static, Result<u8,
     };
     let load_all = move || file::load(&path, name.as_deref());
     let Some(role) = role else {
+        // Create a client only to check the connection flags.
         drop(connect()?);
         return Ok(quorate_supervisor::run_roles(Box::new(load_all)).boxed_local());
     };
     let load = move || -> Result<Settings, String> {
-        let found = load_all()?.into_iter().find(|one| one.service.role == role);
+        let found = load_all()?.into_iter().find(|settings| settings.service.role == role);
         found.ok_or_else(|| format!("the file of --config has no role {role:?}"))
     };
     Ok(quorate_supervisor::run(load()?, connect, Some(Box::new(load))))

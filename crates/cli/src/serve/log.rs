@@ -46,7 +46,7 @@ where
     ) -> fmt::Result {
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // A field that was recorded as a string is formatted in quotes here, so it stays one.
+        // A field that was recorded as a string is formatted in quotes here, so it stays a string.
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             let (name, value) = (field.name(), format!("{value:?}"));
             let is_number = value

@@ -1,7 +1,7 @@
 //! `quorate serve`: runs one replica in this process.
 //!
 //! All settings are checked before anything is opened. SIGTERM and SIGINT shut down gracefully, and a second
-//! one at once. A fault ends the process immediately, because its peers take over when it is gone.
+//! signal exits at once. So does a fault (a fatal error), because peers take over when the process is gone.
 
 pub(crate) mod flags;
 pub(crate) mod log;

@@ -35,7 +35,7 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
                 // Exit at once, because the peers take over only when this process is gone.
                 return Err(Failure::Fault(chain(&*fault)));
             }
-            // Also on a learner: systemd must finish the start before the operator can promote it.
+            // A learner reports readiness too: its systemd start must finish before it can be promoted.
             ready = coordinator.replica().started(), if !is_ready => {
                 // The branch above reports a fault.
                 if ready.is_ok() {
@@ -46,8 +46,8 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
             }
         }
     }
-    // Leak the state: the process is about to exit, and the kernel frees its memory at once. Dropping it row
-    // by row would occupy a core for 0.1 s, just when another replica takes over.
+    // Leak the state: the process is about to exit, and the kernel frees its memory at once. Dropping each
+    // record would occupy a core for 0.1 s, just when another replica takes over.
     std::mem::forget(coordinator.replica().clone());
     tokio::select! {
         () = coordinator.shutdown() => Ok(()),

@@ -31,12 +31,12 @@ impl Runtimes {
     }
 }
 
-fn builder(threads: &str) -> Builder {
+fn builder(thread_name: &str) -> Builder {
     let cores = std::thread::available_parallelism().map_or(THREADS_MIN, usize::from);
     let mut builder = Builder::new_multi_thread();
     builder
         .worker_threads(cores.clamp(THREADS_MIN, THREADS_MAX))
-        .thread_name(threads)
+        .thread_name(thread_name)
         .enable_all();
     builder
 }

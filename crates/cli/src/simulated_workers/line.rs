@@ -64,7 +64,6 @@ impl Line {
         }
     }
 
-    /// Adds the session's epoch.
     pub(super) fn with_epoch(self, epoch: u64) -> Self {
         let epoch = Some(epoch);
         Self { epoch, ..self }
@@ -118,12 +117,12 @@ impl Line {
             );
         }
         if let Some(work) = &self.work {
-            let part = match work.kind.as_str() {
+            let subject = match work.kind.as_str() {
                 "data_channel" | "query_channel" => work.channel.clone(),
                 "query_segment" => format!("{} for replica {}", work.segment_id, work.replica_id),
                 _ => format!("{} for segment {}", work.index_id, work.segment_id),
             };
-            text = format!("{text} {} {part}", work.kind.replace('_', " "));
+            text = format!("{text} {} {subject}", work.kind.replace('_', " "));
         }
         text.push('\n');
         text

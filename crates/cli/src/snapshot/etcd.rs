@@ -51,7 +51,7 @@ pub(super) fn read(source: &Source<'_>, skip_hash_check: bool) -> Result<EtcdSna
     Ok(snapshot)
 }
 
-/// Data above a limit is imported whole. The limit then only rejects further writes.
+/// Warnings about the import. Data above a limit is still imported; the limit only rejects further writes.
 fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
     let EtcdSnapshot { image, summary, .. } = snapshot;
     let mut warnings = Vec::new();

@@ -63,7 +63,7 @@ pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
     let failed = |error| cannot("write", &temporary.path, &error);
     let file = temporary.create().map_err(failed)?;
     let (image, (done, result)) = (backup.image().clone(), oneshot::channel());
-    // Not a task of the runtime, which would wait for it after a signal.
+    // Use a plain thread, because after a signal the runtime would wait for a blocking task to finish.
     std::thread::spawn(move || {
         let mut reported = Instant::now();
         let exported = export(&image, &file, &mut |versions| {

@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Debug, clap::Subcommand)]
-#[allow(clippy::large_enum_variant, reason = "there is one, parsed once")]
+#[allow(clippy::large_enum_variant, reason = "only one value is ever created")]
 enum Command {
     /// Save a backup of a running cluster, with every write acknowledged so far
     #[command(after_help = "\

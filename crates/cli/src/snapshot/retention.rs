@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::output::note;
 use crate::output::time::utc;
 
-/// What follows the prefix in a name; 0 is any digit. Other files are never touched.
+/// The suffix of a backup's file name, where 0 stands for any digit. Other files are never touched.
 const PATTERN: &str = "-00000000T000000Z.snap";
 
 pub(super) fn prefix(text: &str) -> Result<String, String> {
@@ -27,7 +27,7 @@ pub(super) fn file_name(prefix: &str, unix_ms: u64) -> String {
     format!("{prefix}-{time}.snap")
 }
 
-/// Deletes all but `keep` backups, and the files of interrupted older runs. `saved` stays even if the clock went back.
+/// Deletes all but `keep` backups, and older `.tmp` files. The new backup `saved` is always kept.
 pub(super) fn prune(directory: &Path, prefix: &str, saved: &str, keep: usize) -> io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {

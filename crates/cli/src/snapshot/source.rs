@@ -47,7 +47,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Its name in messages.
+    /// The source's name in messages.
     pub(super) fn name(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),

@@ -6,10 +6,10 @@ use quorate::backup::data_directory_around;
 
 use crate::output::note;
 
-/// The variable by which the image and the manifests set the data directory of `serve`.
+/// The variable by which the container image and the Kubernetes manifests set the data directory of `serve`.
 const VARIABLE: &str = "QUORATE_DATA_DIR";
 
-/// These are only warnings, because a restored directory may be moved into place afterwards.
+/// Warns but does not fail, because a restored directory may be moved into place afterwards.
 pub(super) fn warn_if_misplaced(target: &Path) {
     let name = target.display();
     if let Some(found) = data_directory_around(target) {

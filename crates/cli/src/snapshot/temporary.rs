@@ -24,7 +24,7 @@ impl Temporary {
         Ok(Self { path })
     }
 
-    /// Creates the file for its owner alone. One left by an interrupted run is removed, because it would keep its mode.
+    /// Creates the file with mode 0600. A leftover file is removed first, because it would keep its old mode.
     pub(super) fn create(&self) -> io::Result<File> {
         let _ = fs::remove_file(&self.path);
         File::options()
@@ -48,7 +48,7 @@ impl Temporary {
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // After a rename there is none; otherwise it is incomplete.
+        // After `install` the file no longer exists. Otherwise it is incomplete, and must be removed.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -35,6 +35,7 @@ pub(super) struct View {
     aliases: u64,
     sessions: u64,
     clients: u64,
+    /// The number of records in the state machine's tables.
     rows: u64,
     row_bytes: u64,
     history_changes: u64,
@@ -166,7 +167,6 @@ impl RestoredView {
     }
 }
 
-/// A size with a decimal unit.
 pub(super) fn bytes(bytes: u64) -> String {
     ByteSize(bytes).display().si().to_string()
 }

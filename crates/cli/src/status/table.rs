@@ -91,7 +91,7 @@ fn digests(digests: &Digests) -> String {
     }
 }
 
-/// Two tables; `None` when they would be too wide.
+/// Renders the tables of log positions and of state. Returns `None` if they would be too wide.
 fn tables(cluster: &ClusterStatus) -> Option<String> {
     let mut log = Table::new(&[
         left("REPLICA"),
@@ -175,7 +175,7 @@ fn replica_summary(replica: &MemberStatus, status: &StatusResponse) -> String {
     )
 }
 
-/// Zero means that nothing was measured yet.
+/// Formats a disk flush latency. Zero means that nothing was measured yet.
 fn flush(us: u64) -> String {
     if us == 0 { "-".to_owned() } else { micros(us) }
 }

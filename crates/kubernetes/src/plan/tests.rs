@@ -1,7 +1,9 @@
+//! Tests of the reconciler's choice of its next step: updating pods and changing members.
+
 use super::*;
 
-/// One letter for each member `q-N`: Leader, Voter, Disconnected voter, learner that has Caught up, Behind,
-/// or Unstarted.
+/// One letter for each member `q-N`: Leader, Voter, Disconnected voter, Caught-up learner, learner that
+/// is Behind, or Unstarted learner.
 fn members(letters: &str) -> Vec<Member> {
     let member = |(ordinal, letter): (usize, char)| Member {
         name: format!("q-{ordinal}"),
@@ -31,7 +33,7 @@ fn set(replicas: usize, letters: &str) -> StatefulSet {
     set
 }
 
-fn step(set: &StatefulSet, members: &[Member]) -> String {
+fn next_step(set: &StatefulSet, members: &[Member]) -> String {
     let names =
         |members: &[Member]| Vec::from_iter(members.iter().map(|member| member.name.clone())).join(" ");
     let members = Some(members).filter(|members| !members.is_empty());
@@ -49,17 +51,17 @@ fn step(set: &StatefulSet, members: &[Member]) -> String {
 fn an_update_replaces_a_pod_only_if_the_quorum_does_not_depend_on_it() {
     let cases = [
         ("up to date", "RRR", "LVV", "done"),
-        ("highest first", "rrr", "LVV", "evict q-2"),
-        ("not the leader", "rrr", "VVL", "evict q-1"),
-        ("the leader last", "RRr", "VVL", "evict q-2"),
+        ("the highest ordinal goes first", "rrr", "LVV", "evict q-2"),
+        ("the leader is skipped", "rrr", "VVL", "evict q-1"),
+        ("the leader goes last", "RRr", "VVL", "evict q-2"),
         ("a lower pod is terminating", "trr", "DLV", "wait"),
         ("a pod is missing", "rr", "LVD", "wait"),
         ("a pod is cut off and still ready", "rrr", "DLV", "wait"),
         ("the last replacement is not ready", "rrU", "LVV", "wait"),
         ("a stopped pod goes first", "srr", "DLV", "delete q-0"),
-        ("also without a leader", "ssu", "", "delete q-0"),
-        ("but not for a template that crashes", "srC", "", "wait"),
-        ("or does not start", "srS", "", "wait"),
+        ("stopped pods and no leader", "ssu", "", "delete q-0"),
+        ("the updated pod crashes", "srC", "", "wait"),
+        ("the updated pod does not start", "srS", "", "wait"),
         (
             "an unready pod beside a ready majority",
             "urr",
@@ -71,7 +73,7 @@ fn an_update_replaces_a_pod_only_if_the_quorum_does_not_depend_on_it() {
         ("a bad update is rolled back", "RRs", "LVD", "delete q-2"),
     ];
     for (case, pods, voters, want) in cases {
-        assert_eq!(step(&set(3, pods), &members(voters)), want, "{case}");
+        assert_eq!(next_step(&set(3, pods), &members(voters)), want, "{case}");
     }
 }
 
@@ -79,18 +81,18 @@ fn an_update_replaces_a_pod_only_if_the_quorum_does_not_depend_on_it() {
 fn an_update_waits_for_min_ready_seconds() {
     let mut set = set(3, "rrR");
     set.available = 2;
-    assert_eq!(step(&set, &members("LVV")), "wait");
+    assert_eq!(next_step(&set, &members("LVV")), "wait");
 }
 
 #[test]
 fn the_members_follow_the_size_and_nothing_else() {
     let cases = [
         ("growing", 5, "RRRUU", "LVV", "approve q-3 q-4"),
-        ("approved", 5, "RRRUU", "LVVCU", "wait"),
-        ("one is behind", 5, "RRRUU", "LVVCB", "wait"),
-        ("both at once", 5, "RRRUU", "LVVCC", "+[q-3 q-4] -[]"),
+        ("a new member has not started", 5, "RRRUU", "LVVCU", "wait"),
+        ("a learner is behind", 5, "RRRUU", "LVVCB", "wait"),
+        ("both learners caught up", 5, "RRRUU", "LVVCC", "+[q-3 q-4] -[]"),
         ("shrinking", 3, "RRRRR", "VVVLV", "+[] -[q-3 q-4]"),
-        ("not while one that stays is down", 3, "URRRR", "DVVLV", "wait"),
+        ("shrinking, but q-0 is down", 3, "URRRR", "DVVLV", "wait"),
         ("growth is abandoned", 3, "RRR", "LVVCU", "+[] -[q-3 q-4]"),
         ("after a recovery", 3, "RUU", "LCC", "+[q-1 q-2] -[]"),
         ("unreachable members stay", 5, "RRRSS", "LVVDD", "wait"),
@@ -101,21 +103,21 @@ fn the_members_follow_the_size_and_nothing_else() {
             "LVVDD",
             "+[] -[q-3 q-4]",
         ),
-        ("with one of those unready", 3, "urr", "DLVDD", "wait"),
+        ("five vote, two pods ready", 3, "urr", "DLVDD", "wait"),
         ("removed pods are not updated", 3, "rrrrs", "LVV", "wait"),
     ];
     for (case, replicas, pods, voters, want) in cases {
-        assert_eq!(step(&set(replicas, pods), &members(voters)), want, "{case}");
+        assert_eq!(next_step(&set(replicas, pods), &members(voters)), want, "{case}");
     }
 }
 
 #[test]
 fn members_of_other_names_and_replacements_are_left_to_the_leader() {
-    let with = |name: &str| {
+    let step_with_learner = |name: &str| {
         let mut members = members("LVVC");
         members[3].name = name.to_owned();
-        step(&set(3, "RRR"), &members)
+        next_step(&set(3, "RRR"), &members)
     };
-    assert_eq!(with("other-3"), "done");
-    assert_eq!(with("q-2"), "wait");
+    assert_eq!(step_with_learner("other-3"), "done");
+    assert_eq!(step_with_learner("q-2"), "wait");
 }

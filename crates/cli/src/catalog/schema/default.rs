@@ -5,34 +5,34 @@
 use quorate_client::v1::{DataType, DefaultValue, default_value::Kind};
 use serde_json::{Number, Value};
 
-/// A default for a field of this type, from the command line.
+/// Parses a default value from the command line.
 pub(super) fn from_text(data_type: DataType, text: &str) -> Result<DefaultValue, String> {
     let invalid = |what: &str| format!("the default {text:?} is {what}");
-    let kind = match shape(data_type)? {
-        Shape::Bool => Kind::BoolValue(text.parse().map_err(|_| invalid("neither true nor false"))?),
-        Shape::Int => Kind::IntValue(text.parse().map_err(|_| invalid("not a 64-bit integer"))?),
-        Shape::Float => {
+    let kind = match scalar_type(data_type)? {
+        Scalar::Bool => Kind::BoolValue(text.parse().map_err(|_| invalid("neither true nor false"))?),
+        Scalar::Int => Kind::IntValue(text.parse().map_err(|_| invalid("not a 64-bit integer"))?),
+        Scalar::Float => {
             let value: f64 = text.parse().map_err(|_| invalid("not a number"))?;
             Kind::FloatValue(to_f32(value).ok_or_else(|| invalid("too large for a float"))?)
         }
-        Shape::Double => Kind::DoubleValue(text.parse().map_err(|_| invalid("not a number"))?),
-        Shape::String => Kind::StringValue(text.to_owned()),
+        Scalar::Double => Kind::DoubleValue(text.parse().map_err(|_| invalid("not a number"))?),
+        Scalar::String => Kind::StringValue(text.to_owned()),
     };
     Ok(DefaultValue { kind: Some(kind) })
 }
 
-/// A default for a field of this type, from a file.
+/// Parses a default value from a JSON schema file.
 pub(super) fn from_json(data_type: DataType, value: &Value) -> Result<DefaultValue, String> {
     let invalid = |what: &str| format!("the default {value} is {what}");
-    let kind = match shape(data_type)? {
-        Shape::Bool => Kind::BoolValue(value.as_bool().ok_or_else(|| invalid("neither true nor false"))?),
-        Shape::Int => Kind::IntValue(value.as_i64().ok_or_else(|| invalid("not a 64-bit integer"))?),
-        Shape::Float => {
+    let kind = match scalar_type(data_type)? {
+        Scalar::Bool => Kind::BoolValue(value.as_bool().ok_or_else(|| invalid("neither true nor false"))?),
+        Scalar::Int => Kind::IntValue(value.as_i64().ok_or_else(|| invalid("not a 64-bit integer"))?),
+        Scalar::Float => {
             let value = number(value).ok_or_else(|| invalid("not a number"))?;
             Kind::FloatValue(to_f32(value).ok_or_else(|| invalid("too large for a float"))?)
         }
-        Shape::Double => Kind::DoubleValue(number(value).ok_or_else(|| invalid("not a number"))?),
-        Shape::String => Kind::StringValue(value.as_str().ok_or_else(|| invalid("not a string"))?.to_owned()),
+        Scalar::Double => Kind::DoubleValue(number(value).ok_or_else(|| invalid("not a number"))?),
+        Scalar::String => Kind::StringValue(value.as_str().ok_or_else(|| invalid("not a string"))?.to_owned()),
     };
     Ok(DefaultValue { kind: Some(kind) })
 }
@@ -76,7 +76,7 @@ fn to_f32(value: f64) -> Option<f32> {
     (float.is_finite() || !value.is_finite()).then_some(float)
 }
 
-enum Shape {
+enum Scalar {
     Bool,
     Int,
     Float,
@@ -84,13 +84,13 @@ enum Shape {
     String,
 }
 
-fn shape(data_type: DataType) -> Result<Shape, String> {
+fn scalar_type(data_type: DataType) -> Result<Scalar, String> {
     match data_type {
-        DataType::Bool => Ok(Shape::Bool),
-        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => Ok(Shape::Int),
-        DataType::Float => Ok(Shape::Float),
-        DataType::Double => Ok(Shape::Double),
-        DataType::Varchar => Ok(Shape::String),
+        DataType::Bool => Ok(Scalar::Bool),
+        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => Ok(Scalar::Int),
+        DataType::Float => Ok(Scalar::Float),
+        DataType::Double => Ok(Scalar::Double),
+        DataType::Varchar => Ok(Scalar::String),
         _ => Err("only a bool, an integer, a float, a double or a varchar can have a default".to_owned()),
     }
 }

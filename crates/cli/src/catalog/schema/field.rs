@@ -19,11 +19,11 @@ pub(crate) fn parse(text: &str) -> Result<v1::Field, String> {
     if name.is_empty() {
         return Err("missing name before the colon; write NAME:TYPE[,OPTION]...".to_owned());
     }
-    let mut parts = split(rest)?.into_iter();
-    let type_part = parts.next().unwrap_or_default();
-    let data_type = data_type(&type_part.key)?;
-    if type_part.value.is_some() {
-        return Err(format!("the type {:?} takes no value", type_part.key));
+    let mut items = split(rest)?.into_iter();
+    let type_item = items.next().unwrap_or_default();
+    let data_type = data_type(&type_item.key)?;
+    if type_item.value.is_some() {
+        return Err(format!("the type {:?} takes no value", type_item.key));
     }
     let mut field = v1::Field {
         name: name.to_owned(),
@@ -31,7 +31,7 @@ pub(crate) fn parse(text: &str) -> Result<v1::Field, String> {
     };
     field.set_data_type(data_type);
     let mut seen = BTreeMap::new();
-    for Part { key, value } in parts {
+    for Item { key, value } in items {
         let key = if key == "dimension" { "dim".to_owned() } else { key };
         if seen.insert(key.clone(), ()).is_some() {
             return Err(format!("{key:?} is given twice"));
@@ -100,46 +100,46 @@ fn number<N: FromStr>(field: &mut N, key: &str, value: &str) -> Result<(), Strin
 
 /// One comma-separated item: `KEY` or `KEY=VALUE`.
 #[derive(Debug, Default, PartialEq)]
-struct Part {
+struct Item {
     key: String,
     value: Option<String>,
 }
 
 /// Splits at the commas that are not in quotes. Quotes count only where a value begins.
-fn split(text: &str) -> Result<Vec<Part>, String> {
-    let mut parts = Vec::new();
+fn split(text: &str) -> Result<Vec<Item>, String> {
+    let mut items = Vec::new();
     let mut rest = text;
     loop {
         let end = rest.find([',', '=']).unwrap_or(rest.len());
         let key = rest[..end].to_owned();
         let Some(after) = rest[end..].strip_prefix('=') else {
-            parts.push(Part { key, value: None });
+            items.push(Item { key, value: None });
             match rest[end..].strip_prefix(',') {
                 Some(next) => rest = next,
-                None => return Ok(parts),
+                None => return Ok(items),
             }
             continue;
         };
-        let (value, left) = match after.strip_prefix('"') {
+        let (value, trailing) = match after.strip_prefix('"') {
             Some(quoted) => unquote(quoted, &key)?,
             None => {
                 let end = after.find(',').unwrap_or(after.len());
                 (after[..end].to_owned(), &after[end..])
             }
         };
-        let next = left.strip_prefix(',');
-        if next.is_none() && !left.is_empty() {
+        let next = trailing.strip_prefix(',');
+        if next.is_none() && !trailing.is_empty() {
             return Err(format!(
-                "unexpected {left:?} after the quoted value of {key:?}; put a comma between options"
+                "unexpected {trailing:?} after the quoted value of {key:?}; put a comma between options"
             ));
         }
-        parts.push(Part {
+        items.push(Item {
             key,
             value: Some(value),
         });
         match next {
             Some(next) => rest = next,
-            None => return Ok(parts),
+            None => return Ok(items),
         }
     }
 }
@@ -187,13 +187,13 @@ mod tests {
 
     use super::*;
 
-    fn field(name: &str, data_type: DataType, more: impl FnOnce(&mut Field)) -> Field {
+    fn field(name: &str, data_type: DataType, customize: impl FnOnce(&mut Field)) -> Field {
         let mut field = Field {
             name: name.to_owned(),
             ..Default::default()
         };
         field.set_data_type(data_type);
-        more(&mut field);
+        customize(&mut field);
         field
     }
 

@@ -11,12 +11,10 @@ pub(in crate::dev) struct Line {
 }
 
 impl Line {
-    /// A line of one piece.
     pub(in crate::dev) fn of(tone: Tone, text: impl AsRef<str>) -> Self {
         Self::default().then(tone, text)
     }
 
-    /// Appends a piece.
     pub(super) fn then(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
         // The text may come from a replica or a file.
         let text = text

@@ -1,4 +1,4 @@
-//! Renders the state as lines. No I/O.
+//! Renders the state of `quorate dev` as lines of text. No I/O.
 //!
 //! The screen never exceeds the requested size, and five replicas fit in 80x24. Colours and cursor movement
 //! are in [`super::terminal`].
@@ -13,8 +13,8 @@ use super::state::{Message, State};
 
 pub(super) use line::Line;
 
-/// The time since the last acknowledged write is highlighted beyond this.
-const QUIET_MS: u128 = 300;
+/// The time since the last acknowledged write is highlighted once it exceeds this.
+const WRITE_STALL_MS: u128 = 300;
 /// Abbreviations of the failover steps for narrow screens. The last step matters most, and must not be cut
 /// off.
 const ABBREVIATIONS: [(&str, &str); 6] = [
@@ -27,7 +27,6 @@ const ABBREVIATIONS: [(&str, &str); 6] = [
 ];
 const KEYS: &str = "1-5  k kill  K leader  w worker  s stop  c cont  t term  r start  l lead  q quit";
 
-/// Renders the whole screen.
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     let mut lines = header(state);
     lines.push(endpoints(state, width));
@@ -58,7 +57,7 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.into_iter().map(|line| line.cut(width)).collect()
 }
 
-/// Renders the `status` report of line mode: the state without the messages and the key help.
+/// Renders the `status` report of `--plain` mode: the state without the messages and the key help.
 pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
     let mut lines = header(state);
     lines.extend(table::table(state, width, false));
@@ -165,6 +164,7 @@ fn warnings(state: &State) -> Line {
     }
 }
 
+/// Renders the session, write and read counters. A session in jeopardy is unconfirmed, and may expire.
 fn load(state: &State) -> Vec<Line> {
     let counts = state.workers.counts();
     let if_nonzero = |number: usize, tone| if number > 0 { tone } else { Tone::Plain };
@@ -182,11 +182,11 @@ fn load(state: &State) -> Vec<Line> {
         .then(Tone::Plain, format!("  Connecting {}", counts.connecting))
         .then(Tone::Dim, format!("  (fenced so far {})", state.workers.fenced));
     let load = &state.load;
-    let quiet = load.last_acknowledged.map(|last| state.now.since(last));
-    let quiet_tone = quiet
-        .filter(|quiet| quiet.as_millis() > QUIET_MS)
+    let write_age = load.last_acknowledged.map(|last| state.now.since(last));
+    let write_age_tone = write_age
+        .filter(|age| age.as_millis() > WRITE_STALL_MS)
         .map_or(Tone::Plain, |_| Tone::Bad);
-    let quiet = quiet.map_or_else(String::new, |quiet| format!("  last {} ago", short(quiet)));
+    let write_age = write_age.map_or_else(String::new, |age| format!("  last {} ago", short(age)));
     let failed = |number: u64| if number > 0 { Tone::Bad } else { Tone::Plain };
     let writes = Line::of(Tone::Dim, "WRITES   ")
         .then(Tone::Plain, format!("acknowledged {}", count(load.acknowledged)))
@@ -195,7 +195,7 @@ fn load(state: &State) -> Vec<Line> {
             Tone::Plain,
             format!("  waiting {}  {:.0}/s", load.waiting(), load.rate(state.now)),
         )
-        .then(quiet_tone, quiet);
+        .then(write_age_tone, write_age);
     let reads = Line::of(Tone::Dim, "READS    ")
         .then(Tone::Plain, format!("completed {}", count(load.reads)))
         .then(

@@ -142,7 +142,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         assert_eq!(line, want, "line {number} of\n{}", lines.join("\n"));
     }
     assert_eq!(lines.len(), 24);
-    assert_eq!(lines[23], KEYS, "the keys fit");
+    assert_eq!(lines[23], KEYS, "the key help fits on the last line");
 }
 
 #[test]

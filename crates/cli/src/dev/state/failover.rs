@@ -1,7 +1,7 @@
 //! One leader change: its reason, its steps, and how long clients waited.
 //!
 //! Steps are timed from the user's action that caused the change, or else from the first step. A failover has
-//! *settled* once its figures are final.
+//! *settled* once its figures are final. A *gap* is the time between two acknowledged writes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::dev::event::{Action, LeaderTerm};
 use crate::dev::format::short;
 use crate::dev::monotonic_time::MonotonicTime;
 
-/// A failover settles no sooner than this after the new leader is known, so that the gap in writes has ended.
+/// A failover settles no sooner than this after the new leader is known, so that writes have resumed.
 const SETTLES_AFTER: Duration = Duration::from_millis(400);
 /// A gap that begins more than this after the new leader is known does not belong to the failover.
 const GAP_ENDS_WITHIN: Duration = Duration::from_millis(50);
@@ -56,7 +56,7 @@ pub(in crate::dev) struct Failover {
 pub(in crate::dev) struct Election {
     /// Why there was an election.
     pub(in crate::dev) reason: v1::LeaderChangeReason,
-    /// The time from the new leader's first sign that the old leader was gone.
+    /// The election's duration, from the new leader's first sign that the old leader was gone.
     pub(in crate::dev) took: Duration,
     /// The name and time of each step.
     pub(in crate::dev) phases: Vec<(String, MonotonicTime)>,
@@ -107,7 +107,7 @@ impl Failover {
         let acknowledged = load.last_acknowledged.is_some_and(|last| last > self.seen);
         let is_reported = self.election.is_some() || after >= ELECTION_REPORT_TIMEOUT;
         if (acknowledged && is_reported && after >= SETTLES_AFTER) || after >= SETTLE_TIMEOUT {
-            self.close(now, load);
+            self.finalize(now, load);
             return true;
         }
         false
@@ -115,12 +115,12 @@ impl Failover {
 
     /// Settles the failover early, because the leader has changed again.
     pub(super) fn supersede(&mut self, now: MonotonicTime, load: &Load) {
-        self.close(now, load);
+        self.finalize(now, load);
         self.superseded = true;
     }
 
     /// Makes the current figures final.
-    fn close(&mut self, now: MonotonicTime, load: &Load) {
+    fn finalize(&mut self, now: MonotonicTime, load: &Load) {
         self.gap = load.longest(self.since, self.seen.after(GAP_ENDS_WITHIN));
         self.settled = Some(now);
     }
@@ -167,7 +167,7 @@ impl Failover {
         let Some((first, origin)) = origin else {
             return String::new();
         };
-        // A step of an attempt before the cause is not part of this failover.
+        // Steps before the origin belong to an earlier election attempt, so skip them.
         let later = steps.into_iter().filter(|(_, at)| *at > origin);
         let texts: Vec<String> = later
             .map(|(name, at)| format!("{name} {}", ms(at.since(origin))))
@@ -239,8 +239,8 @@ mod tests {
         let flowing = acknowledged(&[4_995_000, 5_013_000, 5_018_000]);
         let stuck = acknowledged(&[4_995_000]);
         let cases = [
-            ("at once", &flowing, true, 5_100_000, false),
-            ("a little later", &flowing, true, 5_412_000, true),
+            ("too soon to settle", &flowing, true, 5_100_000, false),
+            ("400 ms after the election", &flowing, true, 5_412_000, true),
             (
                 "the leader has not reported yet",
                 &flowing,
@@ -250,7 +250,7 @@ mod tests {
             ),
             ("the leader never reports", &flowing, false, 8_012_000, true),
             ("no write is acknowledged", &stuck, true, 8_012_000, false),
-            ("for too long", &stuck, true, 15_012_000, true),
+            ("the settle timeout ends", &stuck, true, 15_012_000, true),
         ];
         for (name, load, is_reported, now, want) in cases {
             let mut failover = failover(Some((at(5_000_000), Action::Kill)));
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!((killed.reason(), killed.steps().as_str()), ("reason unknown", ""));
         assert_eq!(killed.waited(), "measuring how long clients wait");
         killed.election = Some(election());
-        killed.close(at(6_000_000), &load);
+        killed.finalize(at(6_000_000), &load);
         assert_eq!(killed.reason(), "crash");
         assert_eq!(
             killed.waited(),
@@ -284,7 +284,7 @@ mod tests {
             phases: election().phases[1..].to_vec(),
             ..election()
         });
-        unexplained.close(at(6_000_000), &load);
+        unexplained.finalize(at(6_000_000), &load);
         assert_eq!(
             unexplained.steps(),
             "detected -> elected 6.8, acknowledged 11.8 ms"
@@ -296,7 +296,7 @@ mod tests {
         let load = acknowledged(&[1_000_000, 4_500_000, 5_013_000]);
         let to = LeaderTerm { node: 2, term: 3 };
         let mut second = Failover::new(1, to, at(5_012_000), None, Some(at(4_900_000)));
-        second.close(at(6_000_000), &load);
+        second.finalize(at(6_000_000), &load);
         assert_eq!(second.gap.map(|gap| gap.length), Some(Duration::from_millis(513)));
     }
 }

@@ -82,23 +82,23 @@ mod tests {
             load.acknowledge(ms(at));
         }
         let cases = [
-            ("all of it", 0, 1_000, Some((400, 295))),
+            ("the range covers all gaps", 0, 1_000, Some((400, 295))),
             (
                 "a gap that ends at `since` is excluded",
                 400,
                 1_000,
                 Some((460, 55)),
             ),
-            ("it may have begun before", 399, 1_000, Some((400, 295))),
-            ("it may end later", 101, 200, Some((400, 295))),
+            ("a gap may begin before `since`", 399, 1_000, Some((400, 295))),
+            ("a gap may end after `until`", 101, 200, Some((400, 295))),
             (
                 "a gap that begins after `until` is excluded",
                 101,
                 104,
                 Some((105, 5)),
             ),
-            ("the last", 460, 1_000, Some((465, 5))),
-            ("nothing since", 465, 1_000, None),
+            ("only the last gap is in range", 460, 1_000, Some((465, 5))),
+            ("no gap ends after `since`", 465, 1_000, None),
         ];
         for (name, since, until, want) in cases {
             let found = load

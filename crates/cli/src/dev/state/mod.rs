@@ -1,7 +1,7 @@
 //! The displayed state of the cluster, which only events change.
 //!
 //! It reads no clock and does no I/O: every event carries its time. [`State::take_unprinted`] returns each
-//! message once, for line mode, and the latest messages are kept for the screen.
+//! message once, for `--plain` output, and the latest messages are kept for the screen.
 
 mod failover;
 mod load;
@@ -30,7 +30,7 @@ const MESSAGES_MAX: usize = 64;
 const FAILURE_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// A user's action counts as the cause of a leader change for this long.
 const CAUSE_WINDOW: Duration = Duration::from_secs(120);
-/// The same for a leadership transfer. It is shorter, because the transfer may have been rejected.
+/// The window for a leadership transfer. It is shorter, because the transfer may have been rejected.
 const TRANSFER_CAUSE_WINDOW: Duration = Duration::from_secs(15);
 
 /// A message for the user.
@@ -45,11 +45,9 @@ pub(super) struct Message {
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) started_at: MonotonicTime,
-    /// The profile's name.
     pub(super) profile: String,
     /// Where data and logs are.
     pub(super) directory: String,
-    /// The number of workers.
     pub(super) workers: usize,
 }
 
@@ -77,6 +75,7 @@ pub(super) struct State {
     /// The time of the latest event.
     pub(super) now: MonotonicTime,
     last_leader: Option<LeaderTerm>,
+    /// The user's last action that may cause a leader change, with its time and the leader's node id.
     action: Option<(MonotonicTime, u64, Action)>,
     failure_reported_at: Option<MonotonicTime>,
     unprinted: Vec<Message>,
@@ -164,7 +163,6 @@ impl State {
         replica.is_some_and(|replica| replica.fresh_status(self.now).is_some())
     }
 
-    /// The name of the replica with this node id.
     pub(super) fn name(&self, node: u64) -> String {
         let replica = self
             .index_of_node(node)
@@ -297,7 +295,7 @@ impl State {
         }
         let node = replica.info.node;
         let term = status.topology.as_ref().map_or(0, |topology| topology.term);
-        let leads = (status.role() == v1::Role::Leader).then_some(LeaderTerm { node, term });
+        let claimed = (status.role() == v1::Role::Leader).then_some(LeaderTerm { node, term });
         if let Some(change) = &status.last_leader_change
             && let Some(failover) = &mut self.failover
             && failover.settled.is_none()
@@ -310,9 +308,9 @@ impl State {
         for (tone, text) in messages {
             self.add_message(at, tone, text);
         }
-        if self.leader.is_none() && leads.is_some() && leads == self.last_leader {
+        if self.leader.is_none() && claimed.is_some() && claimed == self.last_leader {
             // The leader and its term are unchanged, so the client will not report it again.
-            self.on_leader(at, leads);
+            self.on_leader(at, claimed);
         }
     }
 
@@ -342,7 +340,7 @@ impl State {
             return;
         }
         if matches!(self.stage, Stage::Starting(_)) {
-            // A new cluster may need several elections, which no client has seen.
+            // A new cluster may need several elections, which are not failovers because no client saw them.
             let name = self.name(new.node);
             self.add_message(at, Tone::Good, format!("leader {name}, term {}", new.term));
             return;
@@ -351,12 +349,12 @@ impl State {
     }
 
     fn on_leader_change(&mut self, at: MonotonicTime, last: LeaderTerm, new: LeaderTerm) {
-        if let Some(mut open) = self.failover.take() {
-            if open.settled.is_none() {
-                open.supersede(at, &self.load);
-                self.report_failover(&open);
+        if let Some(mut previous) = self.failover.take() {
+            if previous.settled.is_none() {
+                previous.supersede(at, &self.load);
+                self.report_failover(&previous);
             }
-            self.failover = Some(open);
+            self.failover = Some(previous);
         }
         let earlier = self.failover.as_ref().and_then(|failover| failover.settled);
         let explains = |(acted_at, node, action): &(MonotonicTime, u64, Action)| {
@@ -388,8 +386,8 @@ impl State {
             return;
         };
         let (name, node) = (replica.info.name.clone(), replica.info.node);
-        let led = self.leader.is_some_and(|(leader, _)| leader.node == node);
-        let leader = if led { " (the leader)" } else { "" };
+        let is_leader = self.leader.is_some_and(|(leader, _)| leader.node == node);
+        let leader = if is_leader { " (the leader)" } else { "" };
         let text = match action {
             Action::Kill => format!("kill -9 {name}{leader}"),
             Action::Pause => format!("pause {name}{leader}"),
@@ -399,7 +397,7 @@ impl State {
             Action::Transfer => "leadership transfer requested".to_owned(),
         };
         if action == Action::Transfer
-            || (led && matches!(action, Action::Kill | Action::Pause | Action::Terminate))
+            || (is_leader && matches!(action, Action::Kill | Action::Pause | Action::Terminate))
         {
             self.action = Some((at, node, action));
         }
@@ -435,6 +433,7 @@ impl State {
         }
     }
 
+    /// Finalizes and reports the last failover, once its figures are complete.
     fn settle(&mut self) {
         let Some(mut failover) = self.failover.take() else {
             return;

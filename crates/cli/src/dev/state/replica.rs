@@ -123,7 +123,7 @@ mod tests {
             (RunState::Paused, Some(77), "paused", "silent"),
             (exited("signal: 9 (SIGKILL)"), None, "signal 9", "-"),
             (exited("exit status: 0"), None, "exit 0", "-"),
-            (exited("its end was not seen"), None, "exited", "-"),
+            (exited("an unknown status"), None, "exited", "-"),
         ];
         for (run_state, pid, process, role) in cases {
             let replica = Replica {

@@ -70,7 +70,7 @@ fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
         state.apply(ms(at), Event::WriteSent);
         state.apply(ms(at), Event::WriteAcknowledged);
     }
-    let leader = state.index_of(&Target::Leader).expect("there is one");
+    let leader = state.index_of(&Target::Leader).expect("there is a leader");
     state.apply(ms(1_000), action_event(leader, Action::Kill));
     assert_eq!(new_messages(&mut state), ["kill -9 a (the leader)"]);
     let ended = RunState::Exited("signal: 9 (SIGKILL)".to_owned());
@@ -90,7 +90,7 @@ fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
     state.apply(ms(1_012), Event::WriteAcknowledged);
     state.apply(ms(1_100), status_after_election(3, 2));
     state.apply(ms(1_400), Event::Tick);
-    assert!(new_messages(&mut state).is_empty(), "it may not be over yet");
+    assert!(new_messages(&mut state).is_empty(), "too early to report");
     state.apply(ms(1_420), Event::Tick);
     let want = "failover a -> c, term 2, crash: clients waited 13.0 ms between two acknowledged writes; \
                 kill -> detected 1.0, elected 8.0, acknowledged 12.0 ms";
@@ -166,7 +166,7 @@ fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
             5_000,
             Some(Action::Kill),
         ),
-        ("it was paused", 0, Action::Pause, 5_000, Some(Action::Pause)),
+        ("the leader was paused", 0, Action::Pause, 5_000, Some(Action::Pause)),
         ("a follower was killed", 1, Action::Kill, 5_000, None),
         ("the leader was resumed", 0, Action::Resume, 5_000, None),
         (
@@ -176,7 +176,7 @@ fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
             5_000,
             Some(Action::Transfer),
         ),
-        ("long ago", 0, Action::Kill, 500_000, None),
+        ("the kill was long ago", 0, Action::Kill, 500_000, None),
     ];
     for (name, replica, action, later, want) in cases {
         let mut state = cluster(0);
@@ -251,7 +251,7 @@ fn restarted_replica_is_reported_once() {
     state.apply(ms(10), follower());
     assert!(
         new_messages(&mut state).is_empty(),
-        "the first start is not a return"
+        "the first start is not reported as a restart"
     );
     state.apply(
         ms(20),

@@ -7,7 +7,7 @@ use crate::dev::workload::workers::name;
 #[derive(Debug, Default)]
 pub(in crate::dev) struct Workers {
     workers: Vec<(Session, AssignmentCounts)>,
-    /// How many sessions have been fenced since the start.
+    /// How many sessions have been fenced (ended by the cluster) since the start.
     pub(in crate::dev) fenced: u64,
     /// Some worker was not ready after the last session change.
     any_unready: bool,
@@ -18,6 +18,7 @@ pub(in crate::dev) struct Workers {
 pub(in crate::dev) struct Counts {
     pub(in crate::dev) connecting: usize,
     pub(in crate::dev) ready: usize,
+    /// Sessions that the cluster is not confirming at present, and that may expire.
     pub(in crate::dev) jeopardy: usize,
     pub(in crate::dev) fenced: usize,
 }
@@ -65,7 +66,6 @@ impl Workers {
         counts
     }
 
-    /// How many workers there are.
     pub(in crate::dev) fn len(&self) -> usize {
         self.workers.len()
     }
@@ -93,7 +93,7 @@ impl Workers {
             .map(|(number, (_, held))| (name(number), *held))
             .filter(|(name, _)| name.prefix != "proxy")
             .collect();
-        names.sort_by(|(one, _), (other, _)| (&one.prefix, one.number).cmp(&(&other.prefix, other.number)));
+        names.sort_by(|(a, _), (b, _)| (&a.prefix, a.number).cmp(&(&b.prefix, b.number)));
         names
             .into_iter()
             .map(|(name, held)| (name.to_string(), held))

@@ -8,7 +8,6 @@ pub(in crate::dev) const ALIAS: &str = "news";
 /// The collection in which the write load creates and drops partitions.
 pub(in crate::dev) const COLLECTION: &str = "articles";
 
-/// A collection of the demo.
 struct DemoCollection {
     name: &'static str,
     description: &'static str,
@@ -50,7 +49,6 @@ const DEMO_COLLECTIONS: [DemoCollection; 3] = [
     },
 ];
 
-/// The names of the collections.
 pub(super) fn collections() -> impl Iterator<Item = &'static str> {
     DEMO_COLLECTIONS.iter().map(|demo| demo.name)
 }

@@ -14,7 +14,6 @@ use super::catalog::{DATABASE, collections};
 use crate::dev::event::{Event, Tone};
 use crate::dev::poll::{Events, emit};
 
-/// The interval between batches of rows.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// One collection is flushed after this many batches.
 const FLUSH_EVERY: usize = 10;
@@ -38,7 +37,7 @@ pub(in crate::dev) async fn run(client: Client, events: Events) {
         Ok(targets) => targets,
         Err(error) => {
             let text = format!("cannot index and load the demo collections: {error}");
-            // This fails only during shutdown.
+            // Ignore the result: sending the event fails only during shutdown.
             emit(&events, Event::Message(Tone::Warn, text)).await;
             return;
         }
@@ -99,7 +98,7 @@ async fn prepare(client: &Client) -> Result<Vec<InsertTarget>, Error> {
         targets.push(InsertTarget {
             id: described.id,
             shards: u32::try_from(described.shards.len()).unwrap_or(1).max(1),
-            // The write load creates and drops the other partitions.
+            // Use only the first two partitions, because the write load creates and drops later ones.
             partitions: partitions.take(2).try_collect().await?,
         });
     }

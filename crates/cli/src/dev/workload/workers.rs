@@ -1,8 +1,8 @@
 //! The simulated workers: proxies, query nodes, data nodes and index nodes.
 //!
-//! A fenced worker restarts, as it would under a supervisor. A killed one restarts too, but only after its
-//! assignments have had time to move. On a graceful shutdown the workers close their sessions, if there is a
-//! leader.
+//! A fenced worker (one whose session has ended) restarts, as it would under a supervisor. A killed worker
+//! restarts too, but only after its assignments have had time to move. On a graceful shutdown the workers
+//! close their sessions, if there is a leader.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(in crate::dev) struct Control {
 /// One worker's receiver of [`Control`].
 struct ControlReceiver {
     number: usize,
-    killed: u64,
+    kills_seen: u64,
     control: watch::Receiver<Control>,
 }
 
@@ -65,17 +65,17 @@ enum StopReason {
 impl ControlReceiver {
     /// Waits until the worker is shut down or killed.
     async fn stop_requested(&mut self) -> StopReason {
-        let (number, killed) = (self.number, self.killed);
+        let (number, kills_seen) = (self.number, self.kills_seen);
         let kills = |control: &Control| control.kills.get(number).copied().unwrap_or_default();
         let current = self
             .control
-            .wait_for(|control| control.is_shutting_down || kills(control) > killed)
+            .wait_for(|control| control.is_shutting_down || kills(control) > kills_seen)
             .await;
         let current = current.map(|control| (control.is_shutting_down, kills(&control)));
         match current {
             Ok((true, _)) => StopReason::Shutdown,
             Ok((false, kills)) => {
-                self.killed = kills;
+                self.kills_seen = kills;
                 StopReason::Killed
             }
             // The sender is gone, so this task is about to be aborted.
@@ -95,7 +95,7 @@ pub(in crate::dev) async fn run(
     let name = name(number);
     let mut receiver = ControlReceiver {
         number,
-        killed: 0,
+        kills_seen: 0,
         control,
     };
     loop {
@@ -158,7 +158,7 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
                 Event::Worker { number, session }
             }
             _ = ticker.tick() => {
-                let held = held(&worker);
+                let held = count_assignments(&worker);
                 if held == known {
                     continue;
                 }
@@ -190,7 +190,7 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
     }
 }
 
-fn held(worker: &Worker) -> AssignmentCounts {
+fn count_assignments(worker: &Worker) -> AssignmentCounts {
     let mut held = AssignmentCounts::default();
     for assignment in worker.held() {
         match assignment.work.map(|work| work.kind()) {

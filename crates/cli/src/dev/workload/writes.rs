@@ -48,7 +48,7 @@ pub(in crate::dev) async fn run(client: Client, events: Events) {
 
 /// Sends one write. Returns its result with the time at which the response arrived.
 async fn write(client: Client, number: u64) -> (MonotonicTime, Event) {
-    let event = match Kind::of(number).send(&client).await {
+    let event = match Kind::for_write(number).send(&client).await {
         Ok(()) => Event::WriteAcknowledged,
         Err(error) => Event::WriteFailed(error.to_string()),
     };
@@ -65,7 +65,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(number: u64) -> Self {
+    fn for_write(number: u64) -> Self {
         let partition = number / 8 % PARTITIONS;
         match number % 8 {
             0 => Self::CreatePartition(partition),
@@ -121,7 +121,7 @@ mod tests {
     fn every_created_partition_is_also_dropped() {
         let (mut created, mut dropped) = (BTreeSet::new(), BTreeSet::new());
         for number in 0..1_000 {
-            match Kind::of(number) {
+            match Kind::for_write(number) {
                 Kind::CreatePartition(partition) => drop(created.insert(partition)),
                 Kind::DropPartition(partition) => drop(dropped.insert(partition)),
                 Kind::AllocId | Kind::SetProperty(_) => {}

@@ -1,4 +1,4 @@
-//! `quorate run --from-keepalived`: translates a keepalived.conf, and names every line that it leaves out.
+//! `quorate run --from-keepalived`: translates a keepalived.conf to TOML, and reports each omitted line.
 
 mod role;
 mod syntax;
@@ -44,24 +44,24 @@ pub(super) fn print(path: &Path) -> Result<(), Failure> {
 #[derive(Default)]
 struct Translator {
     scripts: BTreeMap<String, Tracked>,
-    /// By line number. They quote only keywords, because a value may be a password.
+    /// Warnings, by line number. They quote only keywords, because a value may be a password.
     notes: BTreeSet<(usize, String)>,
 }
 
 impl Translator {
     fn translate(&mut self, statements: &[Statement]) -> String {
         let with_keyword =
-            |keyword: &'static str| statements.iter().filter(move |one| one.keyword() == keyword);
+            |keyword: &'static str| statements.iter().filter(move |statement| statement.keyword() == keyword);
         for statement in statements {
             match statement.words()[..] {
                 ["vrrp_script", name] => self.script(name, statement),
                 ["vrrp_instance" | "vrrp_sync_group", ..] => {}
-                ["global_defs"] => statement.block.iter().for_each(|one| self.skip(one)),
+                ["global_defs"] => statement.block.iter().for_each(|statement| self.skip(statement)),
                 _ => self.skip(statement),
             }
         }
         let mut roles: Vec<Role> = with_keyword("vrrp_instance")
-            .map(|one| self.instance(one))
+            .map(|statement| self.instance(statement))
             .collect();
         for group in with_keyword("vrrp_sync_group") {
             self.sync_group(group, &mut roles);
@@ -90,7 +90,7 @@ impl Translator {
 
     fn skip(&mut self, statement: &Statement) {
         let keyword = statement.keyword();
-        self.note(statement.line, format!("{keyword} {}", explain(keyword)));
+        self.note(statement.line, format!("{keyword} {}", skip_reason(keyword)));
     }
 
     fn script(&mut self, name: &str, script: &Statement) {
@@ -128,7 +128,7 @@ impl Translator {
             ttl_ms: 3_000,
             ..Role::default()
         };
-        let mut later = Vec::new();
+        let mut deferred = Vec::new();
         for statement in &instance.block {
             let translated = match statement.words()[..] {
                 ["interface", name] => {
@@ -148,12 +148,12 @@ impl Translator {
                 _ => None,
             };
             if translated.is_none() {
-                later.push(statement);
+                deferred.push(statement);
             }
         }
-        // These depend on the interface and the priority, which may come after them.
-        for statement in later {
-            self.attach(
+        // These statements depend on the interface and the priority, which may come after them.
+        for statement in deferred {
+            self.translate_clause(
                 statement,
                 &format!("INSTANCE {}", instance.words[1..].join(" ")),
                 &mut role,
@@ -163,7 +163,7 @@ impl Translator {
     }
 
     /// Translates addresses, tracking and hooks. `owner` is the first two arguments of a `notify` script.
-    fn attach(&mut self, statement: &Statement, owner: &str, role: &mut Role) {
+    fn translate_clause(&mut self, statement: &Statement, owner: &str, role: &mut Role) {
         let state = STATES.iter().find(|(_, keyword)| *keyword == statement.keyword());
         match (&statement.words()[..], state) {
             (["virtual_ipaddress" | "virtual_ipaddress_excluded"], _) => {
@@ -188,7 +188,7 @@ impl Translator {
                 if !user.is_empty() {
                     self.note(
                         statement.line,
-                        format!("the user of {keyword} {}", explain("user")),
+                        format!("the user of {keyword} {}", skip_reason("user")),
                     );
                 }
             }
@@ -252,7 +252,7 @@ impl Translator {
     /// Merges the group's instances into one role, with the first one's priority.
     fn sync_group(&mut self, group: &Statement, roles: &mut Vec<Role>) {
         let (lists, others): (Vec<&Statement>, Vec<&Statement>) =
-            group.block.iter().partition(|one| one.keyword() == "group");
+            group.block.iter().partition(|statement| statement.keyword() == "group");
         let entries = lists.iter().flat_map(|list| &list.block);
         let names: Vec<&String> = entries.flat_map(|entry| &entry.words).collect();
         let is_member = |role: &Role| names.contains(&&role.instances[0]);
@@ -277,7 +277,7 @@ impl Translator {
             }
         }
         for statement in others {
-            self.attach(
+            self.translate_clause(
                 statement,
                 &format!("GROUP {}", group.words[1..].join(" ")),
                 &mut merged,
@@ -296,7 +296,7 @@ fn millis(seconds: &str) -> Option<u64> {
 }
 
 /// Why a statement with this keyword was not translated.
-fn explain(keyword: &str) -> &'static str {
+fn skip_reason(keyword: &str) -> &'static str {
     let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| keyword.starts_with(prefix));
     match keyword {
         "state" => "is not needed: every candidate starts as a standby",

@@ -15,7 +15,7 @@ pub(super) struct Tracked {
 }
 
 impl Tracked {
-    /// With keepalived's defaults.
+    /// Creates a check with keepalived's defaults.
     pub(super) fn new(command: String) -> Self {
         Self {
             command,
@@ -31,7 +31,7 @@ impl Tracked {
 #[derive(Debug, Default)]
 pub(super) struct Role {
     pub(super) line: usize,
-    /// More than one for a sync group.
+    /// The names of the `vrrp_instance`s. A sync group has several.
     pub(super) instances: Vec<String>,
     pub(super) router_id: u8,
     pub(super) interface: String,
@@ -46,7 +46,7 @@ pub(super) struct Role {
 }
 
 impl Role {
-    /// The name of an instance can differ between its hosts, and be the same in unrelated pairs. An address cannot.
+    /// Names the role after its address, because instance names can differ between hosts, or be reused.
     pub(super) fn name(&self) -> String {
         match self.vips.iter().map(|vip| vip.ip).min() {
             Some(ip) => format!("vip-{ip}"),
@@ -56,7 +56,7 @@ impl Role {
 
     pub(super) fn to_toml(&self) -> String {
         let table = format!("roles.{}", quoted(&self.name()));
-        let bonus: i64 = self.tracked.iter().map(|one| i64::from(one.weight.max(0))).sum();
+        let bonus: i64 = self.tracked.iter().map(|check| i64::from(check.weight.max(0))).sum();
         let mut lines = vec![
             format!("[{table}] # {}", self.instances.join(", ").escape_debug()),
             format!("priority = {}", i64::from(self.priority) + bonus),
@@ -72,7 +72,7 @@ impl Role {
             lines.push(format!("vip = [{}]", vips.join(", ")));
         }
         let states = [("fault", "FAULT"), ("stopped", "STOP")];
-        let cases = states.map(|(ours, theirs)| Some(format!("{ours}) {};; ", self.script(theirs)?)));
+        let cases = states.map(|(state, vrrp)| Some(format!("{state}) {};; ", self.script(vrrp)?)));
         let cases = Some(cases.into_iter().flatten().collect::<String>()).filter(|cases| !cases.is_empty());
         let hooks = [
             ("on_active", self.script("MASTER")),
@@ -99,7 +99,7 @@ impl Role {
         lines.join("\n") + "\n"
     }
 
-    /// The hooks of one state. keepalived ignores their exit codes.
+    /// Joins the hooks of one state into a script that ignores their exit codes, as keepalived does.
     fn script(&self, state: &str) -> Option<String> {
         let hooks = self.hooks.iter().filter(|(when, _)| *when == state);
         let commands: Vec<String> = hooks
