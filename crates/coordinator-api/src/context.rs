@@ -119,7 +119,6 @@ impl ServiceContext {
         &self.stopping
     }
 
-    /// The current leader and term.
     pub(crate) fn leadership(&self) -> Leadership {
         self.leadership.borrow().clone()
     }
@@ -161,7 +160,6 @@ impl ServiceContext {
         status::stopping(&self.leadership())
     }
 
-    /// Serves a unary write.
     pub(crate) async fn write<W: Write>(&self, request: Request<W>) -> Result<Response<W::Response>, Status> {
         let deadline = deadline::of(request.metadata());
         let proposal = request.into_inner().proposal().map_err(status::malformed)?;
@@ -177,7 +175,7 @@ impl ServiceContext {
         proposal: &'a Proposal,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Reply, Status>> {
-        // Boxed, like `image`, so that it is compiled once and not into every method.
+        // Box the future, so that it is compiled once and not inlined into every RPC method.
         Box::pin(async move {
             self.check_leader()?;
             let proposed = self
@@ -191,7 +189,7 @@ impl ServiceContext {
         })
     }
 
-    /// Returns an image that includes every write committed before this call.
+    /// Returns a read-only view of the state that includes every write committed before this call.
     pub(crate) fn image(&self, deadline: Instant) -> BoxFuture<'_, Result<Image, Status>> {
         Box::pin(async move {
             self.check_leader()?;
@@ -200,7 +198,7 @@ impl ServiceContext {
         })
     }
 
-    /// Serves a linearizable read.
+    /// Serves a linearizable read on the leader.
     pub(crate) async fn read<R: Read>(&self, request: Request<R>) -> Result<Response<R::Response>, Status> {
         let deadline = deadline::of(request.metadata());
         let query = request.into_inner();

@@ -18,7 +18,6 @@ impl Budget {
         Self(Arc::new(Semaphore::new(bytes)))
     }
 
-    /// A reservation of zero bytes.
     pub(crate) fn reservation(&self) -> Reservation {
         Reservation {
             budget: self.clone(),

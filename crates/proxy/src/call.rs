@@ -1,8 +1,8 @@
 //! Sends a unary call, and retries it while that is safe, until it has a response or its deadline passes.
 //!
-//! A write that may have been applied is resent only under the same request id, to a replica that knows such
-//! ids. From then on, only the state machine's own result is passed on. Any other error becomes a timeout,
-//! because the client would take it for proof that nothing was applied, and might repeat the write.
+//! A write that may have been applied is resent only under the same request id, to a replica that
+//! deduplicates by that id. From then on, only the state machine's own result is returned. Any other error
+//! becomes a timeout, because the client would assume that nothing was applied, and might repeat the write.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::caller::Caller;
 use crate::grpc::{self, Messages, REVOKE};
 use crate::upstream::{Link, Upstream};
 
-/// How long a call without a deadline is retried: as long as a replica holds one.
+/// How long a call without a deadline is retried. A replica waits equally long for a leader.
 const RETRY_FOR: Duration = Duration::from_secs(7);
 const RETRY_FOR_MAX: Duration = Duration::from_secs(60);
 /// Retries stop up to this long before the caller's deadline, so that the caller receives the last error.
@@ -35,11 +35,11 @@ const IDS_MAX: u32 = 4;
 /// When a call may be resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Repeating it does no harm.
+    /// Repeating the call does no harm.
     Read,
-    /// A replica executes it once for each request id.
+    /// A replica executes the call once for each request id.
     Write,
-    /// It is resent only if it was certainly not executed.
+    /// The call is resent only if it was certainly not executed.
     Once,
 }
 
@@ -50,7 +50,7 @@ enum Next {
     RetryWithNewId,
 }
 
-/// What the failed attempts of a call have shown.
+/// The retry state of a call, updated after each failed attempt.
 struct Attempts {
     kind: Kind,
     may_be_applied: bool,
@@ -69,7 +69,7 @@ impl Attempts {
                 Next::RetryWithNewId
             }
             Some(_) => Next::Return,
-            // An overloaded replica's rejection slows the client down, as it should.
+            // Return other errors, including an overloaded replica's rejection, so that the client backs off.
             None if status.code() != Code::Unavailable && !self.may_be_applied => Next::Return,
             None if grpc::was_not_executed(status) => Next::Retry,
             None if status.code() != Code::Unavailable => Next::Return,
@@ -85,6 +85,8 @@ impl Attempts {
     }
 }
 
+/// The replica's report on a failed write with a request id. `REJECTED`: the state machine rejected it.
+/// `REJECTED_STALE`: likewise, because of an outdated login. `EXPIRED`: the id's client was evicted.
 fn outcome(status: &Status) -> Option<&str> {
     status.metadata().get(OUTCOME)?.to_str().ok()
 }
@@ -138,7 +140,7 @@ impl Upstream {
                     Ok(chunks) => return Ok(chunks),
                     Err(status) => status,
                 },
-                // A call that cannot be resent waits where it is: that replica may only be slow.
+                // A call that cannot be resent keeps waiting for the old replica, which may only be slow.
                 () = link.replaced(), if has_id || kind == Kind::Read => grpc::timed_out(),
             };
             if let Some(id) = id.as_ref().filter(|_| outcome(&status) == Some(EXPIRED)) {
@@ -163,7 +165,6 @@ impl Upstream {
         Err(error)
     }
 
-    /// Like [`Self::call`], but encodes the request and decodes the response.
     pub(crate) async fn unary<M: Message + Default>(
         &self,
         caller: &Caller,
@@ -198,7 +199,7 @@ impl Upstream {
         let mut rest = None;
         while let Some(chunk) = next_chunk(&mut body).await? {
             bytes += chunk.len();
-            // A copy, because a chunk keeps the connection's whole read buffer alive.
+            // Copy the chunk, because it would keep the connection's whole read buffer alive.
             held.push(Bytes::copy_from_slice(&chunk));
             if !reservation.resize(bytes) {
                 rest = Some((body, link.clone()));
@@ -248,33 +249,32 @@ mod tests {
             status.metadata_mut().insert(OUTCOME, outcome.parse().unwrap());
             status
         };
-        let (lost, no_leader, busy) = (grpc::timed_out, grpc::no_leader, grpc::too_many_requests);
+        let (timeout, no_leader, busy) = (grpc::timed_out, grpc::no_leader, grpc::too_many_requests);
         let denied = || Status::unauthenticated("etcdserver: invalid auth token");
-        // The kind, whether it has an id, the errors, what follows the last, and whether the outcome is
-        // unknown.
+        // (call kind, has a request id, errors, action after the last error, outcome is unknown)
         let cases = [
-            (Read, false, vec![lost()], Retry, false),
-            (Read, false, vec![lost(), denied()], Return, false),
+            (Read, false, vec![timeout()], Retry, false),
+            (Read, false, vec![timeout(), denied()], Return, false),
             (Once, false, vec![no_leader()], Retry, false),
-            (Once, false, vec![lost()], Return, true),
+            (Once, false, vec![timeout()], Return, true),
             (Write, false, vec![no_leader()], Retry, false),
-            (Write, false, vec![lost()], Return, true),
-            (Write, true, vec![lost()], Retry, true),
+            (Write, false, vec![timeout()], Return, true),
+            (Write, true, vec![timeout()], Retry, true),
             (Write, true, vec![busy()], Return, false),
             (Write, true, vec![denied()], Return, false),
-            (Write, true, vec![lost(), no_leader()], Retry, true),
-            (Write, true, vec![lost(), busy()], Retry, true),
-            (Write, true, vec![lost(), denied()], Return, true),
-            (Write, true, vec![lost(), marked(REJECTED)], Return, false),
+            (Write, true, vec![timeout(), no_leader()], Retry, true),
+            (Write, true, vec![timeout(), busy()], Retry, true),
+            (Write, true, vec![timeout(), denied()], Return, true),
+            (Write, true, vec![timeout(), marked(REJECTED)], Return, false),
             (
                 Write,
                 true,
-                vec![lost(), marked(REJECTED_STALE)],
+                vec![timeout(), marked(REJECTED_STALE)],
                 RetryWithNewId,
                 false,
             ),
             (Write, true, vec![marked(EXPIRED)], RetryWithNewId, false),
-            (Write, true, vec![lost(), marked(EXPIRED)], Return, true),
+            (Write, true, vec![timeout(), marked(EXPIRED)], Return, true),
             (Write, true, vec![marked(REJECTED_STALE); 4], Return, false),
         ];
         for (kind, has_id, errors, want, is_unknown) in cases {

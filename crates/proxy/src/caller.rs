@@ -12,8 +12,8 @@ use tonic::metadata::MetadataMap;
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-/// A replica takes a request without credentials for the user that the connection's certificate names, which
-/// is the proxy's. A value that is not text prevents that, and counts as no token, in every release.
+/// A replica authenticates a request without credentials by the connection's certificate, which is the
+/// proxy's. Every release treats this non-text header value as "no token" and then ignores the certificate.
 const ANONYMOUS: &[u8] = b"\xff";
 
 /// The latest renewal of a client's auth token.
@@ -56,7 +56,7 @@ impl Caller {
         let metadata = MetadataMap::from_headers(headers);
         let deadline = timeout_of(&metadata).and_then(|timeout| Instant::now().checked_add(timeout));
         let mut headers = metadata.into_headers();
-        // Only the proxy decides that there is no leader: one replica's loss of it ends no stream.
+        // Do not forward `hasleader`: a stream must not end just because one replica has lost the leader.
         let requires_leader = headers.remove(HAS_LEADER).is_some_and(|value| value == "true");
         let is_internal = |name: &&HeaderName| {
             name.as_str()
@@ -78,7 +78,7 @@ impl Caller {
         }
     }
 
-    /// The caller of the proxy's own requests with this token.
+    /// The headers for a request that the proxy itself sends with this token.
     pub(crate) fn with_token(token: HeaderValue) -> Self {
         Self::new(HeaderMap::from_iter([(TOKEN, token)]))
     }
@@ -104,7 +104,7 @@ impl Caller {
             token.was_used.store(true, Ordering::Relaxed);
             headers.insert(self.token_header(), token.get());
         }
-        // Also beside `token`, which takes precedence but which the JSON gateway ignores.
+        // Set `authorization` even if `token` is present, because the JSON gateway ignores `token`.
         let anonymous = || HeaderValue::from_bytes(ANONYMOUS).expect("a valid header value");
         headers.entry(AUTHORIZATION).or_insert_with(anonymous);
         if let Some(deadline) = self.deadline {

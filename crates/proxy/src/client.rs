@@ -18,11 +18,12 @@ use crate::upstream::Upstream;
 pub(crate) struct Shared {
     /// The address that clients connect to.
     pub(crate) address: String,
-    /// For calls that must go on after their client has left.
+    /// The proxy's own connection to a replica, for calls that must outlive their client.
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) tokens: Arc<Tokens>,
-    /// `None` if the proxy runs no program.
+    /// The leases of the program that the proxy runs as a child process, if there is one.
     pub(crate) program_leases: Option<ProgramLeases>,
+    /// Sets a deadline for killing that program before its leases can expire.
     pub(crate) fence: Option<Arc<Fence>>,
     pub(crate) requests: Budget,
     pub(crate) calls: Arc<Semaphore>,
@@ -32,7 +33,6 @@ pub(crate) struct Shared {
     pub(crate) tasks: TaskTracker,
 }
 
-/// The state of one client connection.
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) upstream: Upstream,

@@ -20,7 +20,7 @@ pub(crate) struct ClientStream {
 }
 
 impl ClientStream {
-    /// Runs `serve` until it returns, the client leaves or the proxy stops. Returns what it sends.
+    /// Runs `serve` until it returns, the client leaves or the proxy stops. Returns its responses.
     pub(crate) fn spawn(
         client: Arc<Client>,
         caller: Caller,
@@ -47,7 +47,7 @@ impl ClientStream {
         stream::poll_fn(move |context| queued.poll_recv(context)).boxed()
     }
 
-    /// Waits while the client does not read. The replica then has to wait too, so nothing piles up here.
+    /// Waits until the client can accept the response. This backpressure also slows the replica's stream.
     pub(crate) async fn send(&self, response: Bytes) -> Result<(), Status> {
         self.responses
             .send(Ok(response))

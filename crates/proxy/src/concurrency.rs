@@ -1,7 +1,7 @@
 //! `Lock` and `Campaign`, built from reads, writes and watches, as etcd's own client library builds them.
 //!
-//! These calls cannot be resent. A replica deletes a waiter's key when the call ends there, and a frozen
-//! replica would do so after the next one has granted the lock.
+//! The proxy cannot simply forward and resend these calls. A replica deletes a waiter's key when its call
+//! ends, and a frozen replica could do so after another replica has granted the lock to that waiter.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::replica_stream::ReplicaStream;
 use crate::watch::WATCH;
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
-/// The TTL of the lease that a caller without one gets, as in etcd.
+/// The TTL of the lease that is granted for a request that names no lease, as in etcd.
 const LEASE_TTL_S: i64 = 60;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -93,7 +93,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// Waits in a task, because a caller that leaves still has a key to delete.
+    /// Waits in a spawned task, so that the waiter's key is deleted even if the client disconnects.
     async fn run(
         shared: &Arc<Shared>,
         mut caller: Caller,
@@ -128,8 +128,7 @@ impl Waiter {
     }
 
     async fn txn(&self, kind: Kind, request: &TxnRequest) -> Result<TxnResponse, Status> {
-        // A transaction repeats the name several times, so it can exceed a message limit that the call did
-        // not.
+        // The transaction repeats the name, so it can exceed a size limit that the original request met.
         let too_large = || Status::unknown("etcdserver: request is too large");
         if request.encoded_len() > REQUEST_BYTES_MAX {
             return Err(too_large());

@@ -24,14 +24,14 @@ use crate::grpc::{self, GRPC};
 use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval and the timeout of pings. A replica that was frozen for this long does not take the closed
-/// connection for a dead client.
+/// The interval and the timeout of pings. It is long enough that a replica that resumes after such a freeze
+/// does not treat the closed connection as a dead client.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// Longer than a replica needs to give up on a client that does not respond to pings.
+/// How long a silent connection stays open: longer than a replica's timeout for a client's ping responses.
 const SILENT_FOR: Duration = Duration::from_secs(45);
 
-/// Ends all connections of one client, in the way that the client's own ended. The lease policy then sees
-/// what it would see without a proxy.
+/// Ends a client's connections to replicas as its connection to the proxy ended: closed, or silent. The
+/// replicas' lease policy, which expires a dead client's leases early, then acts as it would without a proxy.
 #[derive(Clone, Default)]
 pub(crate) struct Lifetime {
     ended: CancellationToken,
@@ -71,7 +71,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Lifetime {
 pub(crate) struct Connection {
     sender: SendRequest<Body>,
     address: String,
-    /// Whether the process at the other end knows the proxy's headers.
+    /// Whether the replica supports the proxy's request id header. Older releases do not.
     pub(crate) takes_request_ids: bool,
     _close: DropGuard,
 }
@@ -101,7 +101,7 @@ impl Connection {
                 .handshake(TokioIo::new(stream))
                 .await
                 .map_err(io::Error::other)?;
-            // The calls report the connection's error.
+            // Ignore the connection's error, because each call on the connection reports it.
             lifetime.execute(async { drop(driver.await) });
             let mut connection = Self {
                 sender,
@@ -128,7 +128,6 @@ impl Connection {
         self.sender.is_closed()
     }
 
-    /// Sends a gRPC request.
     pub(crate) fn call(
         &self,
         path: &str,

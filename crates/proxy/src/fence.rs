@@ -1,8 +1,10 @@
-//! Fencing: a deadline for the program, before which none of its leases can expire.
+//! Fencing: computes when the program (the proxy's child process) must be killed, so that it is dead before
+//! any of its leases can expire.
 //!
-//! The proxy grants each lease with the short fencing TTL, and renews it for as long as the program renews it
-//! within the TTL that it asked for. A lease lasts at least one TTL after a confirmed renewal was sent, also
-//! across elections. The program's deadline is the earliest of these ends, less a margin.
+//! The proxy grants each lease with the short fencing TTL. It keeps renewing the lease while the program
+//! sends keepalives within the TTL that the program requested. A lease lasts at least one TTL after a
+//! confirmed renewal was sent, even across elections. The deadline is the earliest such expiry, minus a
+//! margin.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,7 +28,7 @@ use crate::limits::FENCED_LEASES_MAX;
 use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 10;
-/// The program may run for this part of the TTL. The rest is for differing clock rates, and for the kill.
+/// The program may run for this fraction of the TTL. The rest allows for clock drift and the time to kill it.
 const USABLE_FRACTION: f64 = 0.8;
 
 pub(crate) struct Fence {
@@ -78,7 +80,7 @@ impl Fence {
         let (short, sent) = (LeaseGrantRequest { id, ttl }, Instant::now());
         let granted = self.upstream.unary(caller, Kind::Write, GRANT, &short);
         let mut response: LeaseGrantResponse = granted.await?;
-        // After a slow grant, the deadline could pass before the first renewal.
+        // After a slow grant, renew at once, or the deadline could expire before the first renewal.
         let deadline = if sent.elapsed() < self.renewal_timeout() {
             deadline(sent, response.ttl)
         } else {
@@ -112,7 +114,6 @@ impl Fence {
         self.update(|leases| leases.remove(&id));
     }
 
-    /// Stops renewing all leases, because the program has exited.
     pub(crate) fn release_all(&self) {
         self.update(BTreeMap::clear);
     }
@@ -135,7 +136,7 @@ impl Fence {
         result
     }
 
-    /// Returns whether the deadline has changed.
+    /// Sets the deadline, unless it has already expired. Returns whether it changed.
     fn set_deadline(&self, new: Option<Instant>) -> bool {
         self.deadline.send_if_modified(|deadline| {
             let has_passed = deadline.is_some_and(|deadline| deadline <= Instant::now());

@@ -1,4 +1,4 @@
-//! Forwards a request of etcd's HTTP API to the replica in use, once.
+//! Forwards a request of etcd's HTTP API to the replica in use, without retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::caller::Caller;
 use crate::client::Client;
 use crate::grpc;
 
-/// How long to wait for a replica: as long as a replica holds a request during an election.
+/// How long to wait for a usable replica. A replica waits equally long for a leader.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a request may still take at a replica that the proxy has left, or while the proxy stops.
+/// How long a request may continue after the proxy has switched replicas or begun to stop.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// `proxy_url` replaces the members' client URLs.
+/// Forwards one request. In a member list response, `proxy_url` replaces the members' client URLs.
 pub(crate) async fn forward(
     client: &Client,
     caller: Caller,
@@ -49,7 +49,7 @@ pub(crate) async fn forward(
         () = &mut abandoned => return Err(grpc::timed_out()),
     };
     head.version = http::Version::default();
-    // A broken body tells the client of a stream to open another.
+    // End an abandoned response body with an error, so that a streaming client reconnects.
     let frames = BodyStream::new(body).map(|frame| Some(frame.map_err(|_| grpc::timed_out())));
     let frames = stream::select(
         frames.chain(stream::iter([None])),

@@ -21,7 +21,7 @@ pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
-/// How the error for a message above the limit begins.
+/// The prefix of the error for an oversized message.
 pub(crate) const TOO_LARGE: &str = "grpc: received message larger than max";
 const PREFIX_BYTES: usize = 5;
 
@@ -64,7 +64,7 @@ pub(crate) fn encode(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + length);
     framed.put_u8(0);
-    framed.put_u32(u32::try_from(length).expect("a message fitted a frame before"));
+    framed.put_u32(u32::try_from(length).expect("a forwarded message is below 4 GiB"));
     message.encode(&mut framed).expect("the buffer grows");
     framed.freeze()
 }
@@ -111,7 +111,7 @@ fn reserve(buffer: &[u8], reservation: &mut Reservation) -> Result<(), Status> {
 /// The message of a client's unary call.
 pub(crate) async fn read_request(mut body: Incoming, reservation: &mut Reservation) -> Result<Bytes, Status> {
     let mut buffer = BytesMut::new();
-    // Some clients close their side only after the response.
+    // Stop after one message, because some clients close their side only after the response.
     while framed_length(&buffer).is_none_or(|length| buffer.len() < length)
         && let Some(frame) = body.frame().await
     {
@@ -163,7 +163,8 @@ fn messages(body: Incoming, from_client: Option<Reservation>) -> Messages {
     messages.fuse().boxed()
 }
 
-/// Copies the smaller part, so that neither a kept message nor an idle stream holds on to a large buffer.
+/// Splits the first message off `buffer`. Copies either the message or the remainder, whichever is small, so
+/// that neither a retained message nor an idle stream keeps a large allocation alive.
 fn take_message(buffer: &mut BytesMut, length: usize) -> Bytes {
     if length < buffer.capacity() / 2 {
         let message = Bytes::copy_from_slice(&buffer[..length]);
@@ -174,7 +175,6 @@ fn take_message(buffer: &mut BytesMut, length: usize) -> Bytes {
     std::mem::replace(buffer, rest).freeze().slice(..length)
 }
 
-/// A request body of these messages.
 pub(crate) fn request_body(messages: impl Stream<Item = Bytes> + Send + 'static) -> Body {
     Body::new(StreamBody::new(
         messages.map(|message| Ok::<_, Status>(Frame::data(message))),
@@ -188,7 +188,6 @@ pub(crate) fn response(chunks: Messages) -> Response<Body> {
     response
 }
 
-/// The chunks of a response with one message.
 pub(crate) fn single(message: &impl Message) -> Messages {
     stream::iter([Ok(encode(message))]).boxed()
 }

@@ -1,8 +1,9 @@
-//! Serves a keepalive stream, and moves it to the next replica.
+//! Serves a client's keepalive stream, and continues it on another replica when the proxy switches.
 //!
-//! Under the lease policy, a replica takes a closed connection for a dead client. So when the proxy leaves a
-//! replica, it first has that replica release the leases. It also renews them at the next one at once, which
-//! ties them to the new connection: the client's own next renewal can be a third of the TTL away.
+//! A replica's lease policy ties each lease to the connection that renews it, and expires it early if that
+//! connection closes. So before a switch, the proxy asks the old replica to release (untie) the leases. It
+//! also renews them on the new replica at once, because the client's next renewal can be a third of the TTL
+//! away.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
     let ClientStream { client, caller, .. } = &downstream;
     // Responses come in the order of the requests.
     let mut in_flight: VecDeque<Renewal> = VecDeque::new();
-    // Only the client's renewals extend an entry, so switches cannot keep an abandoned lease alive.
+    // Only the client's renewals update `renewed`, so switches cannot keep an abandoned lease alive.
     let mut renewed = LeaseMap::<()>::default();
     let mut is_half_closed = false;
     loop {
@@ -94,11 +95,11 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
     }
 }
 
-/// A keepalive stream to a replica. After it is dropped, its connection stays open until closing it costs no
-/// lease.
+/// A keepalive stream to a replica. When dropped, it keeps its connection open until no lease is tied to it.
 struct KeepAliveStream {
     client: Arc<Client>,
     stream: Option<ReplicaStream>,
+    /// A random lease id. Renewing it asks the replica to release this stream's leases and end the stream.
     end_marker: i64,
     is_replaced: bool,
 }
@@ -123,15 +124,14 @@ impl Drop for KeepAliveStream {
             return;
         };
         let shared = &self.client.shared;
-        // If the client closed the stream, it may be about to exit, and the replica must then see its
-        // connection break.
+        // Do not release the leases if the client closed the stream: the client may be about to exit, and the
+        // replica must then see the connection break.
         let release = (self.is_replaced || shared.stopping.is_cancelled()).then_some(self.end_marker);
         let linger = async move {
             if let Some(id) = release {
                 stream.send(&LeaseKeepAliveRequest { id });
                 stream.half_close();
-                // A replica that does not know the marker ends the stream without an error, and releases
-                // nothing.
+                // An error confirms the release. An older replica ignores the marker and ends without one.
                 if stream.drain().await {
                     return;
                 }

@@ -1,5 +1,5 @@
-//! The leases of the program that the proxy runs: those that were granted through the proxy and kept alive
-//! through it.
+//! Tracks the leases that the program (the proxy's child process) was granted and renews through the proxy,
+//! so that they can be revoked when it exits.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,8 +14,8 @@ use crate::connection::Lifetime;
 use crate::limits::PROGRAM_LEASES_MAX;
 use crate::upstream::Upstream;
 
-/// The proxy sees a dead program's connections close within this time. One that stays open is another
-/// client's.
+/// A dead program's connections close within this time. A connection that stays open belongs to another
+/// client.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;
@@ -51,7 +51,6 @@ impl<T> LeaseMap<T> {
         };
     }
 
-    /// The leases whose TTL has not run out.
     pub(crate) fn live(&self) -> impl Iterator<Item = (i64, &T)> {
         let now = Instant::now();
         let live = self.entries.iter().filter(move |(_, (expiry, _))| *expiry > now);

@@ -1,4 +1,4 @@
-//! Serves the observer of an election, and continues with the current leader at the next replica.
+//! Serves an election's `Observe` stream, and reopens it when the proxy switches replicas.
 
 use quorate_api::v3electionpb::{LeaderRequest, LeaderResponse};
 use tonic::Status;
@@ -21,7 +21,7 @@ pub(crate) async fn serve(downstream: ClientStream, request: LeaderRequest) -> R
                 Ok(response) => response,
                 Err(ended) => break ended,
             };
-            // A new stream begins with the current leader, which the client may know.
+            // A reopened stream repeats the current leader, so skip a leader that was already sent.
             let LeaderResponse { kv, .. } = grpc::decode(&response)?;
             let version = kv.map(|kv| (kv.key.to_vec(), kv.mod_revision));
             if version != last {

@@ -17,8 +17,7 @@ const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) struct ReplicaStream {
     pub(crate) link: Link,
-    /// Unbounded, so that sending never blocks reading. Each caller limits its requests that have no response
-    /// yet.
+    /// Unbounded, so that sending never blocks reading. Each caller limits its own requests in flight.
     requests: Option<UnboundedSender<Bytes>>,
     responses: Messages,
 }
@@ -27,7 +26,7 @@ pub(crate) struct ReplicaStream {
 pub(crate) enum Ended {
     /// The proxy uses another replica. The stream is still open.
     Replaced,
-    /// The replica cannot serve it now.
+    /// The replica cannot serve the stream now.
     Unavailable,
     /// The client must get this error.
     Failed(Status),
@@ -51,7 +50,7 @@ impl ReplicaStream {
         }
     }
 
-    /// If the stream has ended, [`Self::next`] reports that.
+    /// Queues a request. If the stream has ended, the request is dropped and [`Self::next`] reports the end.
     pub(crate) fn send(&self, request: &impl Message) {
         if let Some(requests) = &self.requests {
             let _ = requests.send(grpc::encode(request));

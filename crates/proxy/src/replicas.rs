@@ -32,7 +32,7 @@ const TOPOLOGY_EVERY: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 const REDIAL_AFTER: Duration = Duration::from_millis(200);
 
-/// The selector's latest decision, as calls and streams see it.
+/// The selector's latest decision: the replica in use, whether it is failing, and whether all replicas are.
 #[derive(Clone, Default)]
 struct View {
     target: Option<Arc<Target>>,
@@ -57,7 +57,7 @@ pub(crate) struct Replicas {
 struct State {
     selector: Selector,
     members: Vec<String>,
-    /// Where other replicas reach a member. DNS may still return its previous address.
+    /// The IP address at which other replicas reach each member. DNS may still return an older address.
     hints: BTreeMap<String, IpAddr>,
 }
 
@@ -80,7 +80,7 @@ impl Replicas {
     /// Waits until there is a replica to use.
     pub(crate) async fn target(&self) -> Arc<Target> {
         let target = self.wait_for(|view| view.target.is_some()).await.target;
-        target.expect("it was waited for")
+        target.expect("the wait ends only with a target")
     }
 
     /// Waits until another replica is in use.
@@ -89,7 +89,7 @@ impl Replicas {
             .await;
     }
 
-    /// Waits until no replica has served for longer than an election takes.
+    /// Waits until the cluster is lost: no replica has been usable for longer than an election takes.
     pub(crate) async fn lost(&self) {
         self.wait_for(|view| view.is_lost).await;
     }
@@ -101,7 +101,7 @@ impl Replicas {
     async fn wait_for(&self, condition: impl FnMut(&View) -> bool) -> View {
         let mut views = self.view.subscribe();
         let view = views.wait_for(condition).await;
-        view.expect("the sender is borrowed").clone()
+        view.expect("`self` keeps the sender alive").clone()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -146,7 +146,7 @@ impl Replicas {
         });
     }
 
-    /// Monitors every seed and every member, until it is dropped.
+    /// Monitors every seed and every member, until this future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut monitors = BTreeMap::new();
         let interval = self.state().selector.probe_interval();
@@ -195,7 +195,7 @@ impl Replicas {
         }
     }
 
-    /// Successive attempts alternate between the hint and the addresses from DNS.
+    /// Resolves `address`. Successive attempts alternate between the IP in `hints` and the results of DNS.
     async fn socket(&self, address: &str, attempt: usize) -> Result<SocketAddr, String> {
         let hint = self.state().hints.get(address).copied();
         let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
@@ -223,7 +223,7 @@ impl Replicas {
             .members
             .iter()
             .find(|member| member.client_address == address);
-        // An IP address may have passed to another member, whose own monitor will find it.
+        // An IP address may now belong to another member, whose own monitor will find it.
         if member.is_some_and(|member| member.node_id != topology.node_id) && !self.is_seed(address) {
             return Err(format!("node {} responds at {socket}", topology.node_id));
         }
@@ -271,10 +271,11 @@ impl Replicas {
         }
     }
 
-    /// Asks a replica for the members, and records them. The hints come only when a stream opens, so each
-    /// read opens one.
+    /// Asks a replica for the members, and records them. The members' IP addresses are sent only in a
+    /// stream's response headers, so each read opens a new stream.
     async fn read_topology(&self, connection: &Connection) -> Result<Topology, String> {
         let read = async {
+            // `hurried` asks for updates without the delay that staggers them over many listeners.
             let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));
             let response = connection.call(TOPOLOGY, HeaderMap::new(), request).await?;
             let headers = response.headers().clone();
@@ -298,7 +299,7 @@ impl Replicas {
             hints,
         } = &mut *state;
         if selector.accepts(&topology.cluster_id, Instant::now()) {
-            // Another replica may be cut off, and know an old membership.
+            // Prefer the member list of the replica in use, because another may be partitioned and stale.
             let is_in_use = selector
                 .target()
                 .is_some_and(|target| target.node == topology.node_id);

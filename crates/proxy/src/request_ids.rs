@@ -1,24 +1,26 @@
-//! Allocates the request ids of writes. A replica registers an id's client on first use.
+//! Allocates request ids, by which the cluster deduplicates resent writes. An id consists of a random client
+//! id, a sequence number and `floor`, the lowest sequence number that is still pending. A replica registers a
+//! client id on first use.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use http::HeaderValue;
 use quorate_host::entropy;
-use quorate_replica::{OpenRequest, RequestIds};
+use quorate_replica::{IssuedId, RequestIds};
 use quorate_types::ClientId;
 use quorate_types::limits::CLIENT_IDLE_MS;
 use tokio::time::Instant;
 
-/// The secrets are replaced long before the cluster could evict them as idle. A write that met an eviction
-/// during a failover would have an unknown outcome.
+/// The client ids are replaced long before the cluster could evict them as idle. A write whose client id was
+/// evicted during a failover would have an unknown outcome.
 const REPLACE_AFTER: Duration = Duration::from_millis(CLIENT_IDLE_MS / 4);
 
-/// The current ids, and when their secrets were created.
+/// The current ids, and when their client ids were created.
 pub(crate) struct WriteIds(Mutex<(RequestIds, Instant)>);
 
-/// The id of one write. The cluster keeps its result until it is dropped.
-pub(crate) struct WriteId(OpenRequest);
+/// The id of one write. The cluster keeps the write's result until this value is dropped.
+pub(crate) struct WriteId(IssuedId);
 
 impl WriteIds {
     pub(crate) fn new() -> Self {
@@ -34,17 +36,17 @@ impl WriteIds {
         let ids = &guard.0;
         let id = ids.take().or_else(|| {
             if !ids.is_full() {
-                ids.registered(ClientId(entropy::random_u128()));
+                ids.add_client(ClientId(entropy::random_u128()));
             }
             ids.take()
         });
         id.map(WriteId)
     }
 
-    /// Records that the cluster has evicted this id's client, so that later writes get another secret.
+    /// Records that the cluster has evicted this id's client, so that later writes get another client id.
     pub(crate) fn expired(&self, id: &WriteId) {
         let guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        guard.0.forgotten(&id.0);
+        guard.0.remove_client(&id.0);
     }
 }
 
@@ -54,7 +56,7 @@ impl WriteId {
         let id = self.0.request();
         let text = format!("{:x}/{}/{}", id.client.0, id.sequence, id.floor);
         let mut value = HeaderValue::try_from(text).expect("digits are a valid header value");
-        // It differs every time, and would only churn HPACK's table.
+        // Keep the value out of HPACK's table, because it differs on every request.
         value.set_sensitive(true);
         value
     }

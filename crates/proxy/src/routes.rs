@@ -1,5 +1,5 @@
-//! Dispatches a client's request. Only etcd's API is forwarded: the proxy's certificate must not open any
-//! other to its clients.
+//! Dispatches a client's request. Only etcd's API is forwarded, so that clients cannot use the proxy's
+//! certificate to access any other API.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,8 +34,7 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 /// The path prefixes of etcd's HTTP API.
 const HTTP_API: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
 
-/// How a call may be resent, or `None` if it is not part of etcd's API. A method of a later release is sent
-/// once.
+/// How a call may be resent, or `None` if it is not part of etcd's API. An unknown method is sent only once.
 fn kind(path: &str) -> Option<Kind> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     let (reads, writes): (&[&str], &[&str]) = match service {
@@ -217,10 +216,10 @@ async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Mess
     Ok(grpc::single(&response))
 }
 
-/// A client that takes its endpoints from the member list must stay with the proxy.
+/// Replaces the members' client URLs with `url`, so that a client that syncs endpoints keeps using the proxy.
 async fn with_client_url(response: Messages, url: &str) -> Result<Messages, Status> {
     let mut list: MemberListResponse = grpc::collect(response).await?;
-    // A member that has not started has none.
+    // A member that has not started has no client URLs, and keeps its empty list.
     for member in list
         .members
         .iter_mut()

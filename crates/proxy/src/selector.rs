@@ -1,8 +1,8 @@
 //! Chooses the replica to use, from the results of probes. No I/O and no clock.
 //!
-//! The proxy stays with a replica until it fails a probe or the failure detector suspects it. It then
-//! switches to one that has passed a probe since. During an election no replica passes one, so there is
-//! nowhere to go until it is over.
+//! The proxy stays with a replica until it fails a probe or the failure detector suspects it. The proxy then
+//! switches to a replica that has passed a probe since that failure. During an election all probes fail, so
+//! no switch happens until the election is over.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,14 +14,15 @@ use tokio::time::Instant;
 
 /// The cluster counts as lost when no replica has served for this long. An election is shorter.
 const LOST_AFTER: Duration = Duration::from_secs(3);
-/// An older probe does not show that a replica works.
+/// A probe older than this does not show that a replica works.
 const PROBE_VALID_FOR: Duration = Duration::from_secs(1);
-/// A working replica is left only for one that has been better for this long.
+/// The proxy switches from a working replica only to a replica that has been better for this long.
 const BETTER_FOR: Duration = Duration::from_secs(2);
-/// The proxy does not switch to a better replica that it has left within this time.
+/// After switching away from a replica, the proxy does not return to it for this long merely because it is
+/// better.
 const NO_RETURN_FOR: Duration = Duration::from_secs(30);
 
-/// A replica, for as long as the proxy's probes have one connection to it.
+/// A replica and the probe connection to it. Reconnecting creates a new `Target`.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) address: String,
@@ -30,8 +31,8 @@ pub(crate) struct Target {
     pub(crate) cluster: Vec<u8>,
     pub(crate) node: u64,
     pub(crate) takes_request_ids: bool,
-    /// A seed that is not a member's address may be a load balancer, whose next connection leads to another
-    /// replica.
+    /// Whether `address` is in the member list. Any other address may be a load balancer, whose next
+    /// connection leads to another replica.
     pub(crate) is_member_address: bool,
 }
 
@@ -63,9 +64,9 @@ pub(crate) struct Selector {
     chosen: Option<Arc<Target>>,
     failing_since: Option<Instant>,
     worse_since: Option<Instant>,
-    /// The replica that was left last, and when.
-    left: Option<(u64, Instant)>,
-    /// The address that was left for its silence, and its last response.
+    /// The node id of the replica that the proxy last switched away from, and the time of the switch.
+    previous: Option<(u64, Instant)>,
+    /// The address of the replica that was abandoned as unresponsive, and the time of its last response.
     suspect: Option<(String, Instant)>,
     started: Instant,
     last_served: Option<Instant>,
@@ -79,7 +80,7 @@ impl Selector {
             chosen: None,
             failing_since: None,
             worse_since: None,
-            left: None,
+            previous: None,
             suspect: None,
             started: now,
             last_served: None,
@@ -112,7 +113,7 @@ impl Selector {
         if has_passed {
             health.last_response = Some(now);
             health.latency = (health.latency * 3 + (now - sent)) / 4;
-            // A false suspicion raises the threshold.
+            // The suspected replica was alive, so lengthen the failure detector's timeout.
             if let Some((_, last_response)) = self.suspect.take_if(|(suspect, _)| suspect == address) {
                 self.detector.record_gap(now - last_response);
             }
@@ -143,8 +144,8 @@ impl Selector {
         self.last_served.is_some() && !self.is_lost(now)
     }
 
-    /// Whether the proxy may use a replica of this cluster. A stale DNS record can lead to another one, but a
-    /// restored cluster has a new id too. So the cluster changes only when nothing is left of the old one.
+    /// Whether the proxy may use a replica of `cluster`. A different cluster id can mean a stale DNS record
+    /// or a restored cluster, so it is accepted only when the old cluster is lost and fully disconnected.
     pub(crate) fn accepts(&self, cluster: &[u8], now: Instant) -> bool {
         self.chosen.as_ref().is_none_or(|chosen| {
             let mut connected = self.replicas.values();
@@ -153,8 +154,7 @@ impl Selector {
         })
     }
 
-    /// Call it after each event, and at every probe interval. Returns the reason if it has chosen another
-    /// replica.
+    /// Re-evaluates the choice. Call it after each event and probe interval. Returns the reason for a switch.
     pub(crate) fn decide(&mut self, now: Instant) -> Option<&'static str> {
         let last_response = self.current().and_then(|current| current.last_response);
         let is_silent = self.detector.tick(now, last_response);
@@ -171,7 +171,7 @@ impl Selector {
             }
         };
         if let Some(old) = self.chosen.replace(next) {
-            self.left = Some((old.node, now));
+            self.previous = Some((old.node, now));
             self.suspect = last_response
                 .filter(|_| is_silent)
                 .map(|last_response| (old.address.clone(), last_response));
@@ -195,7 +195,7 @@ impl Selector {
     fn replacement(&mut self, now: Instant) -> Option<Arc<Target>> {
         let since = *self.failing_since.get_or_insert(now);
         let working = self.others(now).filter(|other| other.passed >= Some(since));
-        // Without a quorum, a replica still serves its status and serializable reads.
+        // As a last resort use any replica: without a quorum, it still serves status and serializable reads.
         let last_resort = || {
             self.others(now)
                 .find(|_| self.current().is_none() && self.is_lost(now))
@@ -206,14 +206,14 @@ impl Selector {
 
     fn improvement(&mut self, now: Instant) -> Option<(Arc<Target>, &'static str)> {
         let current = self.current()?;
-        let was_recently_left = |other: &Health| {
-            self.left
+        let was_recently_abandoned = |other: &Health| {
+            self.previous
                 .is_some_and(|(node, at)| node == other.target.node && now - at < NO_RETURN_FOR)
         };
         let better = self.others(now).filter(|other| {
             let works = other.passed.is_some_and(|sent| now - sent < PROBE_VALID_FOR);
             let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);
-            works && !was_recently_left(other) && (is_preferred || current.is_much_slower_than(other))
+            works && !was_recently_abandoned(other) && (is_preferred || current.is_much_slower_than(other))
         });
         let best = better.max_by_key(|other| other.rank()).map(|best| {
             let reason = if current.is_much_slower_than(best) {

@@ -1,3 +1,5 @@
+//! Tests of when the proxy switches replicas. `FAST` and `FROZEN` are probe latencies: 1 ms, and no response.
+
 use super::*;
 
 const STEP: Duration = Duration::from_millis(20);
@@ -42,8 +44,7 @@ impl Simulation {
         Self::with(target(0), target(1))
     }
 
-    /// Runs for `ms`, while each replica takes so many milliseconds for a probe. Returns the reasons of the
-    /// switches.
+    /// Simulates `ms` milliseconds with these probe latencies. Returns the reason for each switch.
     fn run(&mut self, ms: u32, latencies_ms: [Option<u64>; 2]) -> Vec<&'static str> {
         let mut reasons = Vec::new();
         for _ in 0..ms / 20 {
@@ -70,7 +71,7 @@ impl Simulation {
 }
 
 #[test]
-fn a_frozen_replica_is_left_at_the_detectors_threshold_and_not_returned_to() {
+fn the_proxy_switches_from_a_frozen_replica_after_the_detectors_timeout_and_does_not_return() {
     let mut sim = Simulation::new();
     assert!(sim.run(5_000, [FAST, FAST]).is_empty());
     assert!(sim.run(80, [FROZEN, FAST]).is_empty());
@@ -92,13 +93,13 @@ fn without_a_quorum_the_proxy_stays_and_reports_the_loss() {
 }
 
 #[test]
-fn a_persistently_slow_replica_is_left_but_a_briefly_slow_one_is_not() {
+fn the_proxy_switches_from_a_slow_replica_only_if_it_stays_slow() {
     let mut sim = Simulation::new();
     assert!(sim.run(1_000, [Some(60), FAST]).is_empty());
     assert!(sim.run(1_000, [FAST, FAST]).is_empty());
     assert!(sim.run(5_000, [Some(60), Some(60)]).is_empty());
     assert_eq!(sim.run(3_000, [Some(60), FAST]), ["slow"]);
-    // The load that the proxy brings along must not drive it back at once.
+    // The new replica may slow down under the proxy's own load. The proxy must not switch back at once.
     assert!(sim.run(20_000, [FAST, Some(60)]).is_empty());
 }
 
@@ -115,7 +116,7 @@ fn a_replica_that_knows_request_ids_is_preferred() {
 }
 
 #[test]
-fn another_cluster_is_used_only_when_nothing_is_left_of_the_first() {
+fn another_cluster_is_used_only_when_the_first_cluster_is_disconnected() {
     let foreign = Target {
         cluster: vec![2],
         ..target(1)

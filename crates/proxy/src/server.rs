@@ -40,13 +40,13 @@ use crate::upstream::{Cluster, Upstream};
 
 /// The interval of pings, and their timeout for a client that uses leases, as at a replica.
 const PING_EVERY: Duration = Duration::from_secs(2);
-/// The timeout for other clients, which is etcd's.
+/// The ping timeout for clients without leases. It matches etcd's default keepalive interval.
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 const HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
 const HTTP1_HEAD_BYTES_MAX: usize = 16 << 10;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A client's own socket, one to its replica, and one to the replica that it has just left.
+/// Sockets per client: from the client, to the current replica, and to the previous replica after a switch.
 const FILES_PER_CLIENT: usize = 3;
 
 /// The settings of a proxy.
@@ -60,9 +60,10 @@ pub struct Settings {
     pub seeds: Vec<String>,
     /// TLS to the replicas.
     pub tls: Option<ClientFiles>,
-    /// Whether [`Proxy::revoke_program_leases`] will be called.
+    /// Whether the proxy serves a child program, for which [`Proxy::revoke_program_leases`] will be called.
     pub has_program: bool,
-    /// The TTL of the program's leases in whole seconds, if the program is fenced by [`Proxy::deadlines`].
+    /// If set, the program's leases get this TTL (whole seconds), and it must be killed at
+    /// [`Proxy::deadlines`].
     pub fence_ttl: Option<Duration>,
 }
 
@@ -77,8 +78,8 @@ pub enum Error {
     Listen(String, #[source] io::Error),
 }
 
-/// A running proxy. It needs a current-thread runtime: a client's end must reach its connections before they
-/// send more.
+/// A running proxy. It needs a current-thread runtime, so that when a client disconnects, the tasks of its
+/// connections to replicas learn of it before they send anything more.
 pub struct Proxy {
     shared: Arc<Shared>,
     /// Aborted when the proxy is dropped.
@@ -173,7 +174,7 @@ impl Proxy {
         })
     }
 
-    /// Closes the listener, finishes the calls in flight, and ends the streams in a way that costs no lease.
+    /// Closes the listener, finishes the calls in flight, and ends the streams without expiring any lease.
     pub async fn stop(self) {
         self.shared.stopping.cancel();
         self.shared.tasks.close();
@@ -196,7 +197,7 @@ fn http1_builder() -> http1::Builder {
         .timer(TokioTimer::new())
         .header_read_timeout(HTTP1_IDLE_MAX)
         .max_buf_size(HTTP1_HEAD_BYTES_MAX)
-        // As etcd writes them, for clients that compare `Transfer-Encoding` literally.
+        // Match etcd's header case, for clients that compare `Transfer-Encoding` literally.
         .title_case_headers(true)
         .auto_date_header(false);
     builder
@@ -213,7 +214,6 @@ async fn serve_probes(shared: Arc<Shared>, stream: Stream) {
     let _ = timeout(PROBE_TIMEOUT, connection).await;
 }
 
-/// Serves the requests of one client connection.
 struct Requests(Arc<Client>);
 
 impl Service<Request<Incoming>> for Requests {
@@ -292,7 +292,7 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
     {
         fence.stop_program("it does not respond to pings");
     }
-    // A client that the proxy sends away is alive.
+    // During shutdown the client is still alive, so do not signal its death to the replicas.
     if !stopping.is_cancelled() {
         lifetime.end(is_silent);
     }

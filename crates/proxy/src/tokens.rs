@@ -52,7 +52,7 @@ impl Tokens {
         if tokens.len() >= TOKENS_MAX || original.len() > TOKEN_BYTES_MAX {
             return None;
         }
-        // A copy, because a header keeps the connection's read buffer alive.
+        // Copy the header, because it would keep the connection's read buffer alive.
         let original = HeaderValue::from_bytes(original.as_bytes()).ok()?;
         let token = Arc::new(Token::new(original.clone()));
         tokens.insert(original.clone(), Arc::clone(&token));
@@ -89,7 +89,7 @@ impl Tokens {
         }
     }
 
-    /// Returns the lifetime of the new token, if there is one.
+    /// Exchanges the token for a new token. Returns its lifetime, or `None` if the replica issued no token.
     async fn renew(&self, token: &Token) -> Result<Option<Duration>, Status> {
         let link = self.upstream.link().await;
         let headers = Caller::with_token(token.get()).headers();

@@ -1,5 +1,5 @@
-//! One client's connection to the replica in use. Clients share none, because the lease policy tracks clients
-//! by their connections.
+//! One client's connection to the replica in use. Clients never share a connection, because a replica expires
+//! a client's leases early when the connection that renews them closes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl Link {
 pub(crate) struct Upstream {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lifetime: Lifetime,
-    /// The holder of the lock dials, and the others wait.
+    /// The call that holds this lock connects, and the client's other calls wait for it.
     link: Mutex<Option<Link>>,
 }
 

@@ -1,4 +1,4 @@
-//! Serves a watch stream, and resumes its watches at the next replica.
+//! Serves a watch stream, and resumes its watches when the proxy switches to another replica.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The watches of one client stream, and the revision that each has reached. No I/O.
 //!
-//! A watch has the same id at the replica as at the client. The proxy chooses the ids that a replica would
-//! choose, because the next replica would begin at zero again.
+//! A watch has the same id at the replica as at the client. The proxy assigns ids itself, in the order that a
+//! replica would, because after a switch the new replica would count from zero again.
 //!
 //! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may
 //! be compacted.
@@ -21,8 +21,9 @@ struct Watch {
     request: WatchCreateRequest,
     /// The client has all events up to this revision.
     delivered: i64,
-    /// Whether to resume at `delivered`, and drop its events. A replica reports no progress for a stream with
-    /// a watch that begins in the future, as one from `delivered + 1` does in an idle cluster.
+    /// Whether to resume at `delivered` and drop the repeated events, instead of at `delivered + 1`. In an
+    /// idle cluster that revision is in the future, and a replica reports no progress for such a watch's
+    /// stream.
     overlaps: bool,
 }
 
@@ -49,7 +50,6 @@ enum Requester {
     Proxy,
 }
 
-/// What to do with a replica's response.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
     Deliver(Vec<WatchResponse>),
@@ -58,7 +58,6 @@ pub(crate) enum Step {
 
 #[derive(Default)]
 pub(crate) struct Watches {
-    /// The requests to send to the replica.
     pub(crate) outbox: Vec<RequestUnion>,
     live: BTreeMap<i64, Watch>,
     /// The replica keeps the id of a compacted watch until the client cancels it.
@@ -88,7 +87,8 @@ impl Watches {
             RequestUnion::CreateRequest(mut request) => {
                 let has_chosen_id = request.watch_id == 0;
                 if has_chosen_id {
-                    // Zero asks the replica to choose. That happens once per stream, so it chooses zero.
+                    // Id 0 means "assign an id" to a replica too, but only the first watch gets it, and a
+                    // replica's first id is also 0.
                     request.watch_id = (self.next_id..i64::MAX)
                         .find(|id| !self.has(*id))
                         .unwrap_or(i64::MAX);
@@ -101,7 +101,7 @@ impl Watches {
             RequestUnion::CancelRequest(cancel) => self.pending = Some(Pending::Cancel(cancel.watch_id)),
             RequestUnion::ProgressRequest(_) => {
                 self.is_progress_wanted = !self.live.is_empty();
-                // The response to an earlier request may be too old for this one.
+                // If a progress request is in flight, its response may be too old, so ask again after it.
                 if self.progress_in_flight.is_none() {
                     self.ask_for_progress();
                 }
@@ -124,7 +124,8 @@ impl Watches {
         }
     }
 
-    /// Also repeats the client's request, which a replica may have left without a response.
+    /// Sends a progress request. It also stands in for a client's request that the replica has not responded
+    /// to.
     pub(crate) fn ask_for_progress(&mut self) {
         let is_for_client = std::mem::take(&mut self.is_progress_wanted)
             || self.progress_in_flight == Some(Requester::Client);
@@ -166,7 +167,7 @@ impl Watches {
             if self.resuming.pop_front().is_none() {
                 self.created(&response, revision);
             } else if response.canceled {
-                // etcd's clients then create their watches again, with a new login if that is what failed.
+                // After this error, etcd's clients recreate their watches, and log in again if necessary.
                 let reason = response.cancel_reason;
                 return Err(Status::unavailable(format!(
                     "etcdserver: cannot resume a watch: {reason}"
@@ -175,7 +176,7 @@ impl Watches {
                 return nothing;
             }
         } else if response.canceled {
-            if self.may_resume_later(id, response.compact_revision) {
+            if self.skip_compacted_overlap(id, response.compact_revision) {
                 return Ok(Step::Reopen);
             }
             self.cancelled(id, response.compact_revision);
@@ -238,9 +239,9 @@ impl Watches {
         self.live.insert(response.watch_id, watch);
     }
 
-    /// Whether a compaction has taken only the revision by which this watch overlaps. If so, none overlaps it
-    /// any more.
-    fn may_resume_later(&mut self, id: i64, compacted: i64) -> bool {
+    /// Whether the watch was cancelled only because its already delivered revision was compacted. If so,
+    /// makes all such watches resume at the following revision.
+    fn skip_compacted_overlap(&mut self, id: i64, compacted: i64) -> bool {
         let is_hit = |watch: &Watch| watch.overlaps && compacted > 0 && watch.delivered == compacted - 1;
         let may_resume = self.live.get(&id).is_some_and(is_hit);
         if may_resume {

@@ -1,3 +1,5 @@
+//! Tests that the proxy resumes watches on a new replica without losing or repeating events.
+
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_api::mvccpb::{Event, KeyValue};
 
@@ -63,7 +65,7 @@ fn delivered(watches: &mut Watches, response: WatchResponse) -> Vec<WatchRespons
 }
 
 /// One watch, created at revision 5.
-fn one(start_revision: i64) -> Watches {
+fn single_watch(start_revision: i64) -> Watches {
     let mut watches = Watches::default();
     watches.request(create(0, start_revision));
     assert_eq!(delivered(&mut watches, created(0, 5)), [created(0, 5)]);
@@ -82,9 +84,9 @@ fn resume_at(watches: &mut Watches, revision: i64) {
 
 #[test]
 fn a_watch_resumes_without_a_gap_or_a_duplicate() {
-    resume_at(&mut one(3), 3);
-    resume_at(&mut one(50), 50);
-    let mut watches = one(0);
+    resume_at(&mut single_watch(3), 3);
+    resume_at(&mut single_watch(50), 50);
+    let mut watches = single_watch(0);
     resume_at(&mut watches, 5);
     assert_eq!(
         delivered(&mut watches, events(&[5, 6, 7], false)),
@@ -98,7 +100,7 @@ fn a_watch_resumes_without_a_gap_or_a_duplicate() {
 
 #[test]
 fn a_switch_between_fragments_delivers_the_revision_once() {
-    let mut watches = one(0);
+    let mut watches = single_watch(0);
     assert_eq!(delivered(&mut watches, events(&[6, 6], true)), []);
     resume_at(&mut watches, 5);
     assert_eq!(delivered(&mut watches, events(&[6], true)), []);
@@ -107,8 +109,8 @@ fn a_switch_between_fragments_delivers_the_revision_once() {
 }
 
 #[test]
-fn a_compaction_cancels_a_resumed_watch_only_if_it_took_a_missing_revision() {
-    let mut watches = one(0);
+fn a_compaction_cancels_a_resumed_watch_only_if_it_removed_an_undelivered_revision() {
+    let mut watches = single_watch(0);
     resume_at(&mut watches, 5);
     assert_eq!(watches.response(cancelled(0, 6)).unwrap(), Step::Reopen);
     resume_at(&mut watches, 6);
@@ -118,8 +120,8 @@ fn a_compaction_cancels_a_resumed_watch_only_if_it_took_a_missing_revision() {
 }
 
 #[test]
-fn ids_and_requests_in_flight_carry_over() {
-    let mut watches = one(0);
+fn watch_ids_and_pending_requests_survive_a_replica_switch() {
+    let mut watches = single_watch(0);
     watches.request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
     assert!(!watches.takes_request());
     assert_eq!(delivered(&mut watches, cancelled(0, 0)), [cancelled(0, 0)]);
@@ -132,7 +134,7 @@ fn ids_and_requests_in_flight_carry_over() {
 
 #[test]
 fn the_client_gets_only_the_progress_that_it_asked_for() {
-    let mut watches = one(0);
+    let mut watches = single_watch(0);
     watches.ask_for_progress();
     watches.request(PROGRESS);
     assert_eq!(delivered(&mut watches, response(ALL, 6)), []);
@@ -142,8 +144,8 @@ fn the_client_gets_only_the_progress_that_it_asked_for() {
 }
 
 #[test]
-fn a_watch_that_may_not_resume_ends_the_stream_so_that_the_client_retries() {
-    let mut watches = one(0);
+fn a_watch_whose_resumption_is_denied_ends_the_stream_so_that_the_client_retries() {
+    let mut watches = single_watch(0);
     watches.resume();
     let denied = WatchResponse {
         canceled: true,

@@ -14,7 +14,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::limits::{CLIENT_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, RESERVED_FILES};
 
-/// The delay after a failed accept.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between warnings that a port has too many connections.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
@@ -130,9 +129,9 @@ mod tests {
         let mut first = Tcp.dial(&address).await.expect("dialled");
         let mut second = Tcp.dial(&address).await.expect("dialled");
         let mut byte = [0];
-        assert_eq!(second.read(&mut byte).await.ok(), Some(0), "closed at once");
+        assert_eq!(second.read(&mut byte).await.ok(), Some(0), "over the limit");
         release.notify_one();
-        assert_eq!(first.read(&mut byte).await.ok(), Some(0), "served to its end");
+        assert_eq!(first.read(&mut byte).await.ok(), Some(0), "closed once served");
         tasks.close();
         tasks.wait().await;
 

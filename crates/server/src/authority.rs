@@ -24,7 +24,7 @@ const AUTHORITY_INDEX: usize = 1;
 pub(crate) struct AuthorityRepair {
     /// The bytes of an incomplete frame.
     input: Vec<u8>,
-    /// The client sends the value again whenever its table evicts it, so all later frames are inspected.
+    /// After one repair all frames are inspected, because the client resends the value when HPACK evicts it.
     has_repaired: bool,
 }
 
@@ -118,7 +118,6 @@ fn find_authority(frame: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
     }
 }
 
-/// A cursor in a header block.
 struct Block<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -211,7 +210,8 @@ mod tests {
         [vec![0x83, 0x86, 0x84], field.concat()].concat()
     }
 
-    /// The output for `input` in pieces of this size, and whether the filter is still needed.
+    /// Filters `input` in chunks of `piece` bytes. Returns the output, and whether the filter is still
+    /// needed.
     fn filtered(input: &[u8], piece: usize) -> (Vec<u8>, bool) {
         let (mut repair, mut output, mut is_needed) = (AuthorityRepair::default(), Vec::new(), true);
         for bytes in input.chunks(piece) {
@@ -264,7 +264,7 @@ mod tests {
                     headers(7, PADDED | PRIORITY, &padded),
                 ]
                 .concat();
-                assert!(accepted(&input, 4).await.is_empty(), "{value}: h2 accepts it now");
+                assert!(accepted(&input, 4).await.is_empty(), "h2 accepts unrepaired {value}");
                 for piece in [1, 7, input.len()] {
                     let (output, is_needed) = filtered(&input, piece);
                     assert!(is_needed);
@@ -275,15 +275,15 @@ mod tests {
     }
 
     #[test]
-    fn other_connections_pass_unchanged_and_leave_the_filter() {
-        let firsts = [
+    fn a_connection_that_needs_no_repair_is_unchanged_and_no_longer_filtered() {
+        let first_frames = [
             headers(1, 0, &block(&[&[0x41], &string("etcd:2379", true)])),
             headers(1, 0, &block(&[])),
             headers(1, 0, &block(&[&[0x41, 0xff, 0xff]])),
             headers(1, PADDED, &[200, 0x83]),
             vec![0xff; 20],
         ];
-        for first in firsts {
+        for first in first_frames {
             let input = [&SETTINGS[..], &first, b"the rest"].concat();
             for piece in [1, input.len()] {
                 assert_eq!(filtered(&input, piece), (input.clone(), false), "{first:?}");

@@ -88,8 +88,8 @@ impl ClusterStatus {
         (self.supporter_count(leader) >= self.majority()).then_some(leader)
     }
 
-    /// Counts the voters that support this leader: itself, those linked to it, and those that report it as
-    /// their leader.
+    /// Counts the voters that support this leader: itself, those with a liveness connection to it (`linked`),
+    /// and those that report it as their leader.
     fn supporter_count(&self, leader: &MemberStatus) -> usize {
         let peers = leader.status().map_or(&[][..], |status| &status.peers);
         let linked = |node_id| peers.iter().any(|peer| peer.node_id == node_id && peer.linked);
@@ -146,8 +146,8 @@ impl ClusterStatus {
         found.map_or_else(|| format!("node {node_id}"), MemberStatus::name)
     }
 
-    /// The last leader change. Prefers the leader's own record, which has the phases, to the newest record of
-    /// any replica.
+    /// The last leader change. Prefers the leader's own record, which has the timings of the election's
+    /// phases, to the newest record of any replica.
     pub fn last_change(&self) -> Option<&LeaderChange> {
         let leader = self.claimed_leader().and_then(MemberStatus::status);
         let own = leader.and_then(|status| status.last_leader_change.as_ref());
@@ -350,7 +350,7 @@ mod tests {
                 false,
             ),
             (
-                "one of three voters",
+                "the leader is alone among three voters",
                 vec![
                     unreachable_member(1, ""),
                     leader(false),
@@ -377,7 +377,7 @@ mod tests {
                 Digests::Unknown,
             ),
             (
-                "two of three",
+                "two of three replicas are at the same index",
                 vec![follower(1, 9, 1), follower(2, 9, 1), follower(3, 8, 3)],
                 Digests::Equal {
                     index: 9,

@@ -1,7 +1,8 @@
 //! Classifies how a client's connection ended: closed by the client, timed out, or closed by the server.
 //!
-//! An end of file or a reset is attributed to the client only if the server was not shutting the connection
-//! down and saw no protocol error. A client that does not respond to pings counts as silent, not as gone.
+//! An end of file or a reset is attributed to the client (`Ended::Broken`) only if the server was not
+//! shutting the connection down and saw no protocol error (`Ended::Closed`). A ping timeout is
+//! `Ended::Silent`.
 
 use std::error::Error as _;
 use std::io;
@@ -36,7 +37,6 @@ impl EndRecorder {
     }
 
     fn record(&self, end: TransportEnd) {
-        // Only the first event is kept.
         let _ = self
             .0
             .compare_exchange(0, end as u8, Ordering::Relaxed, Ordering::Relaxed);
@@ -56,7 +56,6 @@ impl EndRecorder {
     }
 }
 
-/// The result of serving a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServeOutcome {
     /// The connection ended without an error.

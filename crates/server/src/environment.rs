@@ -18,7 +18,7 @@ pub struct Environment {
     pub flush_times: Box<dyn Fn() -> Histogram + Send + Sync>,
     /// The replica's wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Clients need a login or a certificate to read the catalog. The console asks for neither, so it then
-    /// hides names.
+    /// Whether clients need a login or a certificate to read the catalog. If so, the console, which requires
+    /// neither, hides names.
     pub clients_authenticate: bool,
 }

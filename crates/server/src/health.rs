@@ -103,8 +103,7 @@ impl Health for ReplicaHealth {
             (replica, stopping, last_sent),
             move |(replica, stopping, last_sent)| async move {
                 loop {
-                    // The protocol requires a watch on an unknown service to stay open, although none will
-                    // appear here.
+                    // The protocol requires a watch on an unknown service to stay open.
                     let now = if known {
                         serving(&replica)
                     } else {

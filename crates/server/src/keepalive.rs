@@ -22,7 +22,7 @@ impl Default for Keepalive {
 }
 
 impl Keepalive {
-    /// Raises each value to at least one second.
+    /// Creates the settings. A value below one second is raised to one second.
     #[must_use]
     pub fn new(interval: Duration, timeout: Duration) -> Self {
         let [interval, timeout] =
@@ -49,6 +49,7 @@ impl Keepalive {
         Monitored::new(stream, socket, ping_after, ping_timeout)
     }
 
+    /// A client whose leases expire early when it dies (`needs_prompt_pongs`) gets a short timeout.
     fn ping_timeout(self, ping_after: Duration, needs_prompt_pongs: bool) -> Duration {
         let rest = self.interval + self.timeout - ping_after;
         if needs_prompt_pongs {
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_limit_is_interval_plus_timeout_except_under_the_lease_policy() {
+    fn silence_limit_is_interval_plus_timeout_unless_prompt_pongs_are_needed() {
         let keepalive_of =
             |interval, timeout| Keepalive::new(Duration::from_secs(interval), Duration::from_secs(timeout));
         for (keepalive, want_s) in [

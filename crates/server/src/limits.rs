@@ -29,7 +29,7 @@ pub const GATEWAY_BUDGET_BYTES: usize = 128 << 20;
 /// The longest wait for that budget.
 pub const GATEWAY_BUDGET_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A client that has been idle this long gets an HTTP/2 ping, which resets a connection that a firewall has
-/// dropped. Under the lease policy, a client that renews leases has the same time again to respond.
+/// dropped. A client whose leases are tied to its connection must respond within the same duration.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The ping interval per open connection and call, if that adds up to more than [`PING_INTERVAL`]. Otherwise
 /// a follower with thousands of clients would spend most of its time on pings.

@@ -74,13 +74,13 @@ pub struct Lifecycle {
     /// Cancelled at shutdown or after a fault. Streams must then end, so that their clients move to another
     /// replica.
     pub stopping: CancellationToken,
-    /// Cancelled when whatever is still running must end.
+    /// Cancelled after the drain, to abort all tasks that are still running.
     pub abort: CancellationToken,
     /// Tracks all tasks but those of client connections. [`Server::close`] joins them.
     pub tasks: TaskTracker,
 }
 
-/// What the server's caller serves on the client port.
+/// The services that the caller of [`Server::start`] provides for the client port.
 pub struct Services {
     /// All gRPC routes.
     pub routes: Routes,
@@ -222,7 +222,6 @@ async fn end_on_fault(replica: Replica, stopping: CancellationToken) {
     }
 }
 
-/// The shared state for serving client connections.
 #[derive(Clone)]
 struct Connections {
     routes: MeteredRoutes,
@@ -335,8 +334,8 @@ fn http1_builder() -> http1::Builder {
         .header_read_timeout(CLIENT_HTTP1_IDLE_MAX)
         .max_buf_size(CLIENT_HEADER_BYTES_MAX as usize)
         .max_headers(CLIENT_HEADERS_MAX)
-        // Otherwise hyper copies a body and drops it, which releases a gateway response's share of the budget
-        // before it is sent.
+        // Without vectored writes, hyper copies a body and drops it, which releases a JSON gateway response's
+        // share of the memory budget before it is sent.
         .writev(true)
         // Match etcd's header case, for clients that compare `Transfer-Encoding` literally.
         .title_case_headers(true)
@@ -355,9 +354,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_beyond_the_stream_limit_is_rejected_until_a_stream_ends() {
-        const LONG: Duration = Duration::from_secs(30);
+        const TIMEOUT: Duration = Duration::from_secs(30);
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
-        let endpoint = channel_endpoint(&listener.local_address().unwrap(), LONG).unwrap();
+        let endpoint = channel_endpoint(&listener.local_address().unwrap(), TIMEOUT).unwrap();
         let (_reporter, health) = tonic_health::server::health_reporter();
         let tasks = TaskTracker::new();
         let connections = Connections {
@@ -379,8 +378,8 @@ mod tests {
         for _ in 0..3 {
             streams.push(client.watch(HealthCheckRequest::default()).await.unwrap());
         }
-        let response = timeout(LONG, client.check(HealthCheckRequest::default())).await;
-        let rejection = response.expect("it does not wait").unwrap_err();
+        let response = timeout(TIMEOUT, client.check(HealthCheckRequest::default())).await;
+        let rejection = response.expect("the call is rejected at once").unwrap_err();
         assert_eq!(rejection.code(), Code::ResourceExhausted);
         assert!(rejection.message().contains("too many streams"), "{rejection}");
 
@@ -390,7 +389,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG, ended).await.expect("the stream ends");
+        timeout(TIMEOUT, ended).await.expect("the stream ends");
         client.check(HealthCheckRequest::default()).await.unwrap();
     }
 

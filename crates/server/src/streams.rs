@@ -1,7 +1,7 @@
 //! The streams of one client connection: each runs as a task, and their number is limited.
 //!
-//! At HTTP/2's own limit a client queues further calls without an error, keepalives too. So that limit is set
-//! higher, and a call beyond ours is rejected.
+//! At HTTP/2's stream limit, a client silently queues further calls, including lease keepalives. So that
+//! limit is set above `streams_max`, and a call beyond `streams_max` is rejected with an error.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -24,7 +24,7 @@ use crate::metrics::MeteredRoutes;
 /// Runs the streams of a connection as tasks.
 #[derive(Clone)]
 pub(crate) struct Executor {
-    /// The server joins these.
+    /// The tasks of all connections, which the server waits for at shutdown.
     pub(crate) tasks: TaskTracker,
     /// The open streams of this connection.
     pub(crate) open: TaskTracker,

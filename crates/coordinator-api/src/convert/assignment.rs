@@ -109,7 +109,6 @@ fn channel(image: &Image, collection: CollectionId, shard: u32) -> Option<v1::Ch
     })
 }
 
-/// Validates and converts a worker's reports.
 pub(crate) fn reports(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, Malformed> {
     list("reports", messages, REPORTS_PER_MESSAGE_MAX, report)
 }
@@ -117,6 +116,7 @@ pub(crate) fn reports(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, 
 fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let work = report.work.ok_or_else(|| Malformed::missing("work"))?;
     let work = work_from_proto(&work).map_err(|malformed| malformed.under("work"))?;
+    // `said` is the protobuf oneof with the status. `Held` means that the worker is serving the item.
     let status = match report.said.ok_or_else(|| Malformed::missing("said"))? {
         ProtoReport::Held(generation) => WorkStatus::Held { generation },
         ProtoReport::Released(_) => WorkStatus::Released,
@@ -203,12 +203,12 @@ mod tests {
                 "reports[0].said",
             ),
             (
-                "a channel that was built",
+                "a built index reported for a channel",
                 with_report(|report| report.said = Some(ProtoReport::Built(v1::BuiltIndex::default()))),
                 "reports[0].built",
             ),
             (
-                "too many",
+                "too many reports",
                 reports(vec![v1::WorkReport::default(); REPORTS_PER_MESSAGE_MAX + 1]),
                 "reports",
             ),

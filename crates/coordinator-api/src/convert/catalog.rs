@@ -1,5 +1,5 @@
-//! The messages, writes and reads of the catalog. `Root` and `StaleRoot` share the reads, and differ only in
-//! where the image comes from.
+//! Converts the catalog's messages, writes and reads. The `Root` (linearizable) and `StaleRoot` (local)
+//! services share the reads. `self;` and `self, image;` name the variables that a macro's entries can use.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -57,7 +57,7 @@ writes! {
         schema: schema::from_proto(self.schema.ok_or_else(|| Malformed::missing("schema"))?)
             .map_err(|malformed| malformed.under("schema"))?,
         shards: self.shards,
-        // The default is that of Milvus.
+        // Milvus has the same default.
         consistency_level: ConsistencyLevel::optional("consistency_level", self.consistency_level)?
             .unwrap_or(ConsistencyLevel::Bounded),
         properties: properties("properties", self.properties)?,

@@ -19,7 +19,7 @@ enums! {
 }
 
 messages! {
-    self;
+    self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     FieldIndex => v1::IndexInfo {
         id, name, field, field_id, params, version;
@@ -135,7 +135,7 @@ impl Write for v1::DropIndexRequest {
 }
 
 reads! {
-    self, image;
+    self, image; // Names the request and the read-only view of the state for the entries below.
 
     DescribeIndexRequest -> DescribeIndexResponse {
         check names!(self.database, self.collection, self.name);

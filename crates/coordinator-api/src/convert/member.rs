@@ -12,7 +12,6 @@ use super::Malformed;
 /// The maximum number of node ids in one list, which is more than any cluster has members.
 const NODES_MAX: usize = 64;
 
-/// Validates a membership change.
 pub(crate) fn change(request: v1::ChangeMembersRequest) -> Result<MemberChange, Malformed> {
     let change = MemberChange {
         promote: nodes("promote", &request.promote)?,
@@ -109,12 +108,12 @@ mod tests {
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let many: Vec<u64> = (1..=65).collect();
         let cases = [
-            ("both", request(&[4, 5, 4], &[1]), Ok((&[4, 5][..], &[1][..]))),
-            ("only one", request(&[4], &[]), Ok((&[4], &[]))),
-            ("nothing", request(&[], &[]), Err("promote")),
-            ("the same twice", request(&[4], &[4]), Err("remove")),
+            ("both lists", request(&[4, 5, 4], &[1]), Ok((&[4, 5][..], &[1][..]))),
+            ("only promote", request(&[4], &[]), Ok((&[4], &[]))),
+            ("no nodes", request(&[], &[]), Err("promote")),
+            ("a node in both lists", request(&[4], &[4]), Err("remove")),
             ("node 0", request(&[], &[0]), Err("remove")),
-            ("too many", request(&many, &[]), Err("promote")),
+            ("too many nodes", request(&many, &[]), Err("promote")),
         ];
         for (case, request, want) in cases {
             let got = change(request).map_err(|malformed| malformed.field);

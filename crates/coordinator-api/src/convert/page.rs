@@ -1,8 +1,8 @@
 //! Pagination of list responses.
 //!
-//! A page has at most about [`PAGE_BYTES_MAX`] bytes, however large its rows are. At that size it ends early
-//! with a token for the next page, so that listing huge collections exceeds neither the client's message
-//! limit nor the replica's memory.
+//! A page has at most about [`PAGE_BYTES_MAX`] bytes, however large its rows (the listed items) are. At that
+//! size it ends early with a token for the next page, so that listing huge collections exceeds neither the
+//! client's message limit nor the replica's memory.
 
 use prost::Message;
 use quorate_api::v1;
@@ -17,7 +17,6 @@ use crate::limits::{PAGE_BYTES_MAX, PAGE_TOKEN_BYTES_MAX};
 /// Rows read per step. A row is smaller than 2 MB, so one step adds less than 16 MB.
 const ROWS_PER_STEP: u32 = 8;
 
-/// Validates the page options of a request.
 pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
     size(
         "page.token",
@@ -99,7 +98,7 @@ mod tests {
     }
 
     fn row(number: u32) -> v1::Partition {
-        // 12 bytes each with its tag and length.
+        // Each row encodes to 12 bytes, including the name's tag and length.
         v1::Partition {
             name: format!("{number:010}"),
             ..Default::default()
@@ -115,20 +114,20 @@ mod tests {
             })
         };
         let cases: Vec<(&str, u32, Option<v1::Page>, usize, (usize, &str))> = vec![
-            ("nothing", 0, None, usize::MAX, (0, "")),
+            ("an empty listing", 0, None, usize::MAX, (0, "")),
             ("all of a short listing", 5, None, usize::MAX, (5, "")),
-            ("the default", 300, None, usize::MAX, (100, "100")),
+            ("the default page size", 300, None, usize::MAX, (100, "100")),
             (
-                "zero stands for the default",
+                "zero selects the default page size",
                 300,
                 page(0, "250"),
                 usize::MAX,
                 (50, ""),
             ),
-            ("as many as wanted", 300, page(9, ""), usize::MAX, (9, "9")),
-            ("exactly to the end", 9, page(9, ""), usize::MAX, (9, "")),
-            ("from a token on", 300, page(9, "200"), usize::MAX, (9, "209")),
-            ("cut by its bytes", 300, page(100, ""), 12 * 10, (16, "16")),
+            ("the requested page size", 300, page(9, ""), usize::MAX, (9, "9")),
+            ("the page ends at the last row", 9, page(9, ""), usize::MAX, (9, "")),
+            ("continued from a token", 300, page(9, "200"), usize::MAX, (9, "209")),
+            ("the byte limit ends the page", 300, page(100, ""), 12 * 10, (16, "16")),
             ("a single step is never cut", 300, page(100, ""), 1, (8, "8")),
         ];
         for (case, count, page, bytes_max, want) in cases {

@@ -16,7 +16,7 @@ use super::write::writes;
 use super::{Malformed, name, page, texts};
 
 messages! {
-    self;
+    self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     ShardLeadership => v1::ShardLeadership {
         shard, epoch;
@@ -37,7 +37,7 @@ messages! {
 }
 
 writes! {
-    self;
+    self; // Names the request. An entry is `Request -> Response as command, reply => response fields`.
 
     LoadCollectionRequest -> LoadCollectionResponse as Command::from(QueryCommand::Load(LoadCollection {
         database: name("database", self.database)?,
@@ -102,7 +102,7 @@ writes! {
 }
 
 reads! {
-    self, image;
+    self, image; // Names the request and the read-only view of the state for the entries below.
 
     GetLoadStateRequest -> GetLoadStateResponse {
         check names!(self.database, self.collection);
@@ -218,7 +218,7 @@ fn selects_a_replica(replica_id: u64) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// Looks up a collection and its load. Fails if it is not loaded.
+/// Looks up a collection and its `Load`: the loaded partitions and query replicas. Fails if it is not loaded.
 fn loaded(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Rejection> {
     let collection = image.describe_collection(database, name)?;
     let load = image.describe_load(&collection)?;
@@ -236,7 +236,7 @@ fn progress(shards: Served, segments: Served) -> v1::LoadProgress {
     v1::LoadProgress {
         state: state.into(),
         percent: all.percent(),
-        // A collection has 16 shards and 16 replicas at most.
+        // The casts cannot overflow: a collection has at most 16 shards and 16 replicas.
         shards: shards.wanted as u32,
         shards_served: shards.served as u32,
         segments: segments.wanted,
@@ -309,7 +309,7 @@ fn shard_leaders(image: &Image, collection: Collection, load: &Load) -> Vec<v1::
 
 fn node(session: Session) -> v1::QueryNode {
     v1::QueryNode {
-        worker_id: session.work_as.map_or(0, |worker| worker.0),
+        worker_id: session.work_as.map_or(0, |worker_id| worker_id.0),
         name: session.worker.name,
         address: session.worker.address,
         zone: session.worker.zone,

@@ -10,10 +10,10 @@ pub(crate) trait Read: Send + 'static {
     /// The response message.
     type Response: Send + 'static;
 
-    /// Validates the request. Called before the read barrier.
+    /// Validates the request. Called before the replica confirms that its state is current (ReadIndex).
     fn check(&self) -> Result<(), Malformed>;
 
-    /// Builds the response from `image`.
+    /// Builds the response from `image`, a read-only view of the state.
     fn response(&self, image: &Image) -> Result<Self::Response, Rejection>;
 }
 

@@ -14,7 +14,7 @@ use super::proto::IntoProto;
 use super::read::Read;
 use super::write::{Write, streamed};
 
-fn n(text: &str) -> String {
+fn owned(text: &str) -> String {
     text.to_owned()
 }
 
@@ -33,7 +33,7 @@ fn machine_after(commands: &[Command], time_ms: u64) -> Machine {
     let mut machine = Machine::genesis();
     for (index, command) in (0..).zip(commands) {
         let applied = machine.apply(Index(index), &command.encode(time_ms, None));
-        applied.expect("an entry").outcome.expect("accepted");
+        applied.expect("the entry decodes").outcome.expect("no rejection");
     }
     machine
 }
@@ -48,14 +48,14 @@ pub(super) fn machine() -> Machine {
     };
     let node = Worker {
         kind: WorkerKind::QueryNode,
-        name: n("q1"),
-        address: n("h:1"),
-        zone: n("z"),
+        name: owned("q1"),
+        address: owned("h:1"),
+        zone: owned("z"),
         resource_group: String::new(),
         capacity: [].into(),
     };
     let load = v1::LoadCollectionRequest {
-        collection: n("books"),
+        collection: owned("books"),
         replicas: 2,
         ..Default::default()
     };
@@ -79,8 +79,8 @@ fn reads_report_what_is_loaded_and_where() {
     let image = machine().image();
     let state = |collection: &str, partitions: &[&str]| {
         let request = v1::GetLoadStateRequest {
-            collection: n(collection),
-            partitions: partitions.iter().map(|name| n(name)).collect(),
+            collection: owned(collection),
+            partitions: partitions.iter().map(|name| owned(name)).collect(),
             ..Default::default()
         };
         let response = request
@@ -95,11 +95,11 @@ fn reads_report_what_is_loaded_and_where() {
         (state("papers", &[]), Ok((v1::LoadState::NotLoaded, 0, 0))),
         (
             state("books", &["p"]),
-            Err(n("there is no partition \"p\" in collection \"books\"")),
+            Err(owned("there is no partition \"p\" in collection \"books\"")),
         ),
         (
             state("films", &[]),
-            Err(n("there is no collection \"films\" in database \"default\"")),
+            Err(owned("there is no collection \"films\" in database \"default\"")),
         ),
     ];
     for (got, want) in cases {
@@ -118,7 +118,7 @@ fn reads_report_what_is_loaded_and_where() {
         (names, listed.next_token.as_str()),
         (vec![("books", 2, false)], "")
     );
-    let names_of = |collection: &str| (n(collection), String::new());
+    let names_of = |collection: &str| (owned(collection), String::new());
     let (collection, database) = names_of("books");
     let partitions = v1::ShowLoadPartitionsRequest {
         database: database.clone(),
@@ -149,7 +149,7 @@ fn reads_report_what_is_loaded_and_where() {
 
     let segments = |collection: &str, replica_id| {
         let request = v1::ListLoadedSegmentsRequest {
-            collection: n(collection),
+            collection: owned(collection),
             replica_id,
             ..Default::default()
         };
@@ -161,18 +161,18 @@ fn reads_report_what_is_loaded_and_where() {
     assert_eq!(segments("books", replicas[1].replica_id), Ok(0));
     assert_eq!(
         segments("books", 999),
-        Err(n(
+        Err(owned(
             "the collection \"books\" has no replica 999; perhaps it was released"
         ))
     );
     assert_eq!(
         segments("papers", 9),
-        Err(n("the collection \"papers\" is not loaded; load it first"))
+        Err(owned("the collection \"papers\" is not loaded; load it first"))
     );
 
     let group = v1::DescribeResourceGroupRequest::default()
         .response(&image)
-        .expect("the default one");
+        .expect("the default resource group exists");
     let nodes: Vec<_> = group
         .nodes
         .iter()
@@ -269,11 +269,11 @@ fn data_reads_report_a_growing_segment() {
     };
     assert_eq!(size.response(&image).expect("a response").segments, 1);
     for (collection_id, partition_id) in [(0, 0), (2, 99)] {
-        let none = v1::GetCollectionStatisticsRequest {
+        let unknown_id = v1::GetCollectionStatisticsRequest {
             collection_id,
             partition_id,
         };
-        assert!(none.response(&image).is_err(), "{none:?}");
+        assert!(unknown_id.response(&image).is_err(), "{unknown_id:?}");
     }
 }
 
@@ -291,7 +291,7 @@ fn catalog_reads_carry_their_read_position() {
     let listed = v1::ListDatabasesRequest::default().response(&image).unwrap();
     assert_eq!((listed.databases.len(), listed.next_token.as_str()), (1, ""));
     let by_name = v1::HasCollectionRequest {
-        name: n("none"),
+        name: owned("none"),
         ..Default::default()
     };
     assert!(!by_name.response(&image).unwrap().exists);
@@ -327,9 +327,9 @@ fn index_progress_counts_pending_rows_and_names_the_types() {
     let index = FieldIndex {
         collection: CollectionId(3),
         id: IndexId(4),
-        name: n("i"),
+        name: owned("i"),
         field_id: 101,
-        field: n("vector"),
+        field: owned("vector"),
         index_type: IndexType::BinFlat,
         metric_type: Some(MetricType::Jaccard),
         params: [].into(),
@@ -345,7 +345,7 @@ fn index_progress_counts_pending_rows_and_names_the_types() {
         segments: 9,
         indexed_segments: 5,
         failed_segments: 2,
-        why: n("disk full"),
+        why: owned("disk full"),
     };
     let progress: v1::IndexProgress = progress.into_proto();
     assert_eq!(progress.pending_rows, 30);

@@ -1,4 +1,4 @@
-//! Converts the messages of role elections.
+//! Converts the messages of role elections, in which one of several candidate processes holds a named role.
 
 use std::cmp::Reverse;
 
@@ -57,9 +57,10 @@ pub(crate) fn list(image: &Image) -> Vec<v1::RoleInfo> {
     image.roles().iter().map(info).collect()
 }
 
-/// Leaves out the candidates' ids, because an id is enough to release a grant.
+/// Describes a role. Omits the candidates' ids, because anyone who knows the holder's id can release the
+/// role.
 pub(crate) fn info(role: &ElectedRole) -> v1::RoleInfo {
-    let name_of = |found: Option<&RoleCandidate>| found.map(|one| one.name.clone()).unwrap_or_default();
+    let name_of = |found: Option<&RoleCandidate>| found.map(|found| found.name.clone()).unwrap_or_default();
     let candidate = |candidate: &RoleCandidate| v1::RoleCandidate {
         name: candidate.name.clone(),
         priority: candidate.priority,

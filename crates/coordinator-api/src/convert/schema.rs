@@ -1,4 +1,4 @@
-//! Converts collection schemas to and from messages.
+//! Converts collection schemas to and from protobuf messages.
 
 use quorate_api::v1;
 use quorate_api::v1::default_value::Kind;
@@ -17,7 +17,7 @@ enums! {
 }
 
 messages! {
-    self;
+    self; // Names the converted value inside the macro. The listed fields are copied under the same name.
 
     Schema => v1::Schema { fields, dynamic_fields }
     Field => v1::Field {

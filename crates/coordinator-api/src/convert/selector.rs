@@ -1,4 +1,4 @@
-//! Resolves the selectors by which requests name workers and work items.
+//! Resolves the selectors by which requests name workers and work items (channels, segments and index tasks).
 //!
 //! A selector that matches nothing yields an error, never an empty result.
 
@@ -13,7 +13,6 @@ use quorate_types::limits::{NAME_BYTES_MAX, WORKER_TEXT_BYTES_MAX};
 use super::proto::ProtoEnum;
 use super::{Malformed, text};
 
-/// Selects a worker by id or by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WorkerSelector {
     Id(WorkerId),
@@ -29,7 +28,6 @@ pub(crate) enum WorkerLookupError {
     Ambiguous(String),
 }
 
-/// Validates a worker selector.
 pub(crate) fn worker_selector(
     field: &str,
     selector: Option<v1::WhichWorker>,
@@ -65,7 +63,7 @@ impl WorkerSelector {
         let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.work_as);
         match named.collect::<Vec<_>>()[..] {
             [] => Err(WorkerLookupError::NotFound(name.clone())),
-            [one] => Ok(one),
+            [worker_id] => Ok(worker_id),
             _ => Err(WorkerLookupError::Ambiguous(name.clone())),
         }
     }
@@ -77,22 +75,21 @@ pub(crate) struct WorkSelector {
     database: String,
     collection: String,
     replica: Option<QueryReplicaId>,
-    part: Part,
+    target: Target,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum Target {
     Channels,
     Channel(u32),
     Segment(SegmentId),
     IndexTask(SegmentId, IndexId),
 }
 
-/// Validates a work selector.
 pub(crate) fn work_selector(field: &str, selector: Option<v1::WhichWork>) -> Result<WorkSelector, Malformed> {
     let selector = selector.ok_or_else(|| Malformed::missing(field))?;
     let checked = || {
-        let part = part(&selector)?;
+        let target = target(&selector)?;
         let collection = text("collection", selector.collection, NAME_BYTES_MAX)?;
         if collection.is_empty() {
             return Err(Malformed::new("collection", "is empty"));
@@ -101,13 +98,13 @@ pub(crate) fn work_selector(field: &str, selector: Option<v1::WhichWork>) -> Res
             database: text("database", selector.database, NAME_BYTES_MAX)?,
             collection,
             replica: (selector.replica_id != 0).then_some(QueryReplicaId(selector.replica_id)),
-            part,
+            target,
         })
     };
     checked().map_err(|malformed| malformed.under(field))
 }
 
-fn part(selector: &v1::WhichWork) -> Result<Part, Malformed> {
+fn target(selector: &v1::WhichWork) -> Result<Target, Malformed> {
     let segment = SegmentId(selector.segment_id);
     if selector.index_id != 0 {
         if selector.segment_id == 0 || selector.shard.is_some() || selector.replica_id != 0 {
@@ -115,12 +112,12 @@ fn part(selector: &v1::WhichWork) -> Result<Part, Malformed> {
                  task has a segment and an index";
             return Err(Malformed::new("index_id", why));
         }
-        return Ok(Part::IndexTask(segment, IndexId(selector.index_id)));
+        return Ok(Target::IndexTask(segment, IndexId(selector.index_id)));
     }
     match (selector.segment_id, selector.shard) {
-        (0, None) => Ok(Part::Channels),
-        (0, Some(shard)) => Ok(Part::Channel(shard)),
-        (_, None) => Ok(Part::Segment(segment)),
+        (0, None) => Ok(Target::Channels),
+        (0, Some(shard)) => Ok(Target::Channel(shard)),
+        (_, None) => Ok(Target::Segment(segment)),
         (_, Some(_)) => {
             let why = "cannot be combined with segment_id; give one of them";
             Err(Malformed::new("shard", why))
@@ -131,7 +128,7 @@ fn part(selector: &v1::WhichWork) -> Result<Part, Malformed> {
 impl WorkSelector {
     /// Whether the selector covers all channels of the collection.
     pub(crate) fn is_all(&self) -> bool {
-        self.part == Part::Channels && self.replica.is_none()
+        self.target == Target::Channels && self.replica.is_none()
     }
 
     /// Resolves the selector to at least one work item. For a segment, it includes items that do not
@@ -139,16 +136,17 @@ impl WorkSelector {
     pub(crate) fn find(&self, image: &Image) -> Result<Vec<Work>, Rejection> {
         let owner = image.describe_collection(&self.database, &self.collection)?;
         let collection = owner.id;
-        let (items, segment) = match self.part {
-            Part::Channels => (self.channels(image, collection), None),
-            Part::Channel(shard) => {
+        let (items, segment) = match self.target {
+            Target::Channels => (self.channels(image, collection), None),
+            Target::Channel(shard) => {
                 image.channel(collection, shard)?;
                 let mut channels = self.channels(image, collection);
+                // For a channel, `parts()` has the replica id at index 1 and the shard at index 2.
                 channels.retain(|work| work.parts().2 == u64::from(shard));
                 (channels, None)
             }
-            Part::Segment(segment) => (self.segment_items(image, collection, segment), Some(segment)),
-            Part::IndexTask(segment, index) => {
+            Target::Segment(segment) => (self.segment_items(image, collection, segment), Some(segment)),
+            Target::IndexTask(segment, index) => {
                 let task = Work::IndexTask {
                     collection,
                     segment,
@@ -219,8 +217,8 @@ impl WorkSelector {
         let tasks = image.work_items_of_scope(WorkKind::IndexTask, collection, segment.0);
         items.extend(tasks.map(|(work, _)| work));
         let results = image.index_results(collection, segment).into_iter();
-        let given_up = results.filter(|result| matches!(result.outcome, IndexOutcome::GivenUp { .. }));
-        items.extend(given_up.map(|result| Work::IndexTask {
+        let abandoned = results.filter(|result| matches!(result.outcome, IndexOutcome::GivenUp { .. }));
+        items.extend(abandoned.map(|result| Work::IndexTask {
             collection,
             segment,
             index: result.index,
@@ -249,7 +247,7 @@ mod tests {
             })
         };
         let cases: Vec<(&str, Option<v1::WhichWorker>, Option<&str>)> = vec![
-            ("nothing", None, Some("worker is missing")),
+            ("no selector", None, Some("worker is missing")),
             (
                 "no name",
                 named("", 0),
@@ -284,7 +282,7 @@ mod tests {
             Some(selector)
         };
         let cases: Vec<(&str, Option<v1::WhichWork>, Option<&str>)> = vec![
-            ("nothing", None, Some("work is missing")),
+            ("no selector", None, Some("work is missing")),
             (
                 "no collection",
                 selector(|selector| selector.collection.clear()),
@@ -322,7 +320,7 @@ mod tests {
 
     /// A state in which "books" (loaded) and "papers" (not loaded) each have a growing segment, and the ids
     /// of those segments.
-    fn growing() -> (Image, [u64; 2]) {
+    fn with_growing_segments() -> (Image, [u64; 2]) {
         let mut machine = machine();
         let image = machine.image();
         let wanted = ["books", "papers"].map(|name| {
@@ -351,7 +349,7 @@ mod tests {
     #[test]
     fn work_selector_resolves_or_reports_what_is_missing() {
         use WorkKind::{DataChannel, IndexTask, QueryChannel, QuerySegment};
-        let (image, [books_segment, papers_segment]) = growing();
+        let (image, [books_segment, papers_segment]) = with_growing_segments();
         let books = image
             .describe_collection("", "books")
             .expect("the collection exists")
@@ -410,17 +408,17 @@ mod tests {
                 Ok(vec![IndexTask]),
             ),
             (
-                "no shard",
+                "an unknown shard",
                 found("books", &|selector| selector.shard = Some(2)),
                 Err(format!("collection {books} has no shard 2")),
             ),
             (
-                "no replica",
+                "an unknown replica",
                 found("books", &|selector| selector.replica_id = 999),
                 Err("the collection \"books\" has no replica 999; perhaps it was released".to_owned()),
             ),
             (
-                "no segment",
+                "an unknown segment",
                 found("books", &|selector| selector.segment_id = 999),
                 not_found("there is no segment 999"),
             ),

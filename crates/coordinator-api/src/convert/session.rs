@@ -14,14 +14,14 @@ enums! {
 }
 
 messages! {
-    self;
+    self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     Worker => v1::Worker { kind, name, address, zone, resource_group, capacity }
     Session => v1::Session { epoch, worker, ttl_ms; session_id: self.id, opened_at_ms: self.opened_at }
 }
 
 reads! {
-    self, image;
+    self, image; // Names the request and the read-only view of the state for the entry below.
 
     ListSessionsRequest -> ListSessionsResponse {
         check WorkerKind::optional("kind", self.kind);
@@ -36,9 +36,7 @@ reads! {
 /// The first request on a worker's stream.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum OpenRequest {
-    /// Opens a new session.
     New { worker: Worker, ttl_ms: u64 },
-    /// Resumes an existing session.
     Resume { session: LeaseId, epoch: Epoch },
 }
 
@@ -173,7 +171,7 @@ mod tests {
                 "worker.capacity",
             ),
             (
-                "a long unit",
+                "a long capacity unit name",
                 with_worker(|worker| worker.capacity = [("u".repeat(256), 1)].into()),
                 "worker.capacity",
             ),

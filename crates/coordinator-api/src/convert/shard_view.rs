@@ -1,4 +1,4 @@
-//! Builds shard views, which tell a shard's leader where each of its segments is searched.
+//! Builds shard views, which tell a shard's leader (a query node) which node searches each of its segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,17 @@ use super::{assignment, query};
 /// A cache of query nodes, all read from one image. `None` marks a node that is gone.
 pub(crate) type NodeCache = BTreeMap<WorkerId, Option<v1::QueryNode>>;
 
-/// Builds one part of a shard's view. Each referenced node is listed once.
+/// Builds one message of a shard's view, which may span several. Each referenced node is listed once.
 pub(crate) struct ViewBuilder<'a> {
     image: &'a Image,
     shard: Work,
     message: v1::ShardView,
     referenced: BTreeSet<WorkerId>,
-    /// Must have been filled from `image`.
     nodes: &'a mut NodeCache,
 }
 
 impl<'a> ViewBuilder<'a> {
-    /// `nodes` is a cache that the builder reads and extends.
+    /// `nodes` is a cache that the builder reads and extends. It must have been filled from `image`.
     pub(crate) fn new(image: &'a Image, shard: Work, nodes: &'a mut NodeCache) -> Self {
         Self {
             image,
@@ -38,7 +37,7 @@ impl<'a> ViewBuilder<'a> {
         }
     }
 
-    /// Starts a full view, and adds the shard's open segments.
+    /// Starts a full view (`anew`: it replaces the previous view), and adds the shard's unflushed segments.
     pub(crate) fn begin(&mut self) {
         self.message.anew = true;
         let image = self.image;
@@ -52,7 +51,7 @@ impl<'a> ViewBuilder<'a> {
             SegmentLocation::Growing => (ProtoPlace::Growing, 0),
             SegmentLocation::Leader => (ProtoPlace::Leader, 0),
             SegmentLocation::Node(node) if self.add_node(node) => (ProtoPlace::Node, node.0),
-            // A dead node counts as none; its segments are about to be reassigned.
+            // Report a dead node's segments as unserved. They are about to be reassigned.
             SegmentLocation::Node(_) | SegmentLocation::Unavailable => (ProtoPlace::Nobody, 0),
         };
         self.message.segments.push(v1::ShardSegment {

@@ -32,13 +32,12 @@ pub(crate) enum WatchStart {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WatchOptions {
     pub(crate) start: WatchStart,
-    /// Never empty.
+    /// The kinds to watch. Never empty.
     pub(crate) kinds: BTreeSet<ResourceKind>,
     /// The client wants a message once the watch reaches this revision, even if there are no events.
     pub(crate) notify_at: Option<Revision>,
 }
 
-/// Validates a watch request.
 pub(crate) fn watch_options(request: &v1::WatchRequest) -> Result<WatchOptions, Malformed> {
     let start = match (request.with_state, request.from_revision) {
         (true, 0) => WatchStart::State,
@@ -67,8 +66,8 @@ pub(crate) fn watch_options(request: &v1::WatchRequest) -> Result<WatchOptions, 
     })
 }
 
-/// The events of a change set that the watch selects. A row holds more than its object, so a change that
-/// leaves the object the same yields no event.
+/// The events of a change set that the watch selects. A stored record has internal fields besides the
+/// resource that clients see, so a change to only those fields yields no event.
 pub(crate) fn events<'a>(
     set: &'a ChangeSet,
     options: &'a WatchOptions,
@@ -169,7 +168,7 @@ mod tests {
             }),
             Command::from(DropDatabase { name }),
         ];
-        let mut sides = Vec::new();
+        let mut has_before_and_after = Vec::new();
         for (index, command) in commands.iter().enumerate() {
             let applied = machine
                 .apply(Index(index as u64), &command.encode(1, None))
@@ -177,12 +176,12 @@ mod tests {
             let set = applied.change_set.expect("a change");
             let all = watch_options(&v1::WatchRequest::default()).expect("well-formed");
             let got: Vec<v1::Event> = events(&set, &all).collect();
-            assert_eq!(got.len(), 1, "the database, and not the row of its name");
+            assert_eq!(got.len(), 1, "the database yields an event, but its name index does not");
             assert_eq!(
                 (got[0].revision, got[0].kind()),
                 (set.revision.0, v1::ResourceKind::Database)
             );
-            sides.push((got[0].before.is_some(), got[0].after.is_some()));
+            has_before_and_after.push((got[0].before.is_some(), got[0].after.is_some()));
 
             let others = v1::WatchRequest {
                 kinds: vec![2],
@@ -191,7 +190,7 @@ mod tests {
             let others = watch_options(&others).expect("well-formed");
             assert_eq!(events(&set, &others).count(), 0);
         }
-        assert_eq!(sides, [(false, true), (true, false)]);
+        assert_eq!(has_before_and_after, [(false, true), (true, false)]);
 
         let image = machine.image();
         let states: Vec<v1::Event> = image

@@ -22,23 +22,23 @@ enums! {
 }
 
 messages! {
-    self;
+    self; // Names the converted value. The listed fields are copied under the same name.
 
     WorkLoad => v1::WorkLoad { kind, count, weight }
 }
 
 reads! {
-    self, image;
+    self, image; // Names the request and the read-only view of the state for the entry below.
 
     ListWorkersRequest -> ListWorkersResponse {
         check page::check(self.page.as_ref());
         let list = |page: &_| image.list_workers(page);
-        let (workers, next_token) = page::read_with(self.page.as_ref(), list, |row| worker(image, row))?;
+        let (workers, next_token) = page::read_with(self.page.as_ref(), list, |item| worker(image, item))?;
         respond { workers, next_token }
     }
 }
 
-/// Converts a worker and its session. The caller sets `suspect`, which is not part of the replicated state.
+/// Converts a worker. The caller sets `suspect` (no stream to the leader), which is not replicated state.
 fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     v1::WorkerInfo {
         worker_id: worker.id.0,
@@ -50,7 +50,7 @@ fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     }
 }
 
-/// Converts an assignment. `epoch` is that of the worker's live session.
+/// Converts an assignment. It is `held` if the worker confirmed it in `epoch`, its live session's epoch.
 fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     v1::WorkAssignment {
         held: assignment.is_held(epoch),
@@ -86,7 +86,7 @@ pub(crate) fn explain_response(
     let (waiting, first_waiting) =
         whole_collection.map_or((0, None), |work| waiting(image, work.collection()));
     Ok(v1::ExplainResponse {
-        explanations: explained.into_iter().map(|one| explanation(image, one)).collect(),
+        explanations: explained.into_iter().map(|item| explanation(image, item)).collect(),
         position: position(image),
         waiting,
         first_waiting: first_waiting.map(work),
@@ -97,8 +97,8 @@ pub(crate) fn explain_response(
 /// work of the whole cluster, but no assigned work.
 fn waiting(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
     let kinds = [WorkKind::QuerySegment, WorkKind::IndexTask].into_iter();
-    let free = kinds.flat_map(|kind| image.unassigned_work(kind));
-    let mut in_collection = free
+    let unassigned = kinds.flat_map(|kind| image.unassigned_work(kind));
+    let mut in_collection = unassigned
         .map(|(_, work)| work)
         .filter(|work| work.collection() == collection);
     let first = in_collection.next();
@@ -120,7 +120,7 @@ pub(crate) fn describe_response(
     // A worker that is gone holds nothing, so use an epoch that no assignment can match.
     let epoch = session.map_or(Epoch(u64::MAX), |session| session.epoch);
     let list = |page: &_| image.list_assignments(id, page);
-    let (assignments, next_token) = page::read_with(page, list, |row| assignment(row, epoch))?;
+    let (assignments, next_token) = page::read_with(page, list, |item| assignment(item, epoch))?;
     Ok(v1::DescribeWorkerResponse {
         worker: Some(worker(image, state)),
         assignments,

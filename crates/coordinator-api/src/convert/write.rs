@@ -19,7 +19,6 @@ pub(crate) struct Proposal {
 
 /// A request that changes the state.
 pub(crate) trait Write: Sized + Send + 'static {
-    /// The response message.
     type Response: Send + 'static;
 
     /// Validates the request and converts it to a proposal.
@@ -30,7 +29,8 @@ pub(crate) trait Write: Sized + Send + 'static {
     fn response(reply: Reply) -> Option<Self::Response>;
 }
 
-/// Validates a request id, which must be absent or complete. The state machine checks its floor.
+/// Validates a request id, which must be absent or complete. The state machine checks `floor`, the lowest
+/// sequence number for which the client still awaits a response.
 pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<RequestId>, Malformed> {
     let Some(request) = request else {
         return Ok(None);
@@ -67,9 +67,9 @@ impl Write for v1::RegisterRequest {
         let Reply::ClientRegistered = reply else {
             return None;
         };
-        let answers_max = u32::try_from(CLIENT_RESULTS_MAX).unwrap_or(u32::MAX);
+        let cached_results_max = u32::try_from(CLIENT_RESULTS_MAX).unwrap_or(u32::MAX);
         Some(v1::RegisterResponse {
-            answers_max,
+            answers_max: cached_results_max,
             idle_ms: CLIENT_IDLE_MS,
         })
     }

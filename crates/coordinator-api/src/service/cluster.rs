@@ -30,9 +30,9 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// already seen their connection to the leader break.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// With more streams than this, notifying all of them takes longer than an election and a commit, and
-/// competes with both for CPU. Updates are then sent only after the election has settled, and staggered. This
-/// does not delay a client with a pending request: it tries another replica, which holds or redirects the
-/// request, or it sets `hurried`. With fewer streams, an immediate update saves clients that step.
+/// competes with both for CPU. Updates are then staggered, after the election has settled. A client with a
+/// pending request is not delayed: it tries another replica, which holds or redirects the request, or it opts
+/// out with `hurried`. With fewer streams, an immediate update saves clients that retry.
 const STAGGER_ABOVE_LISTENERS: usize = 16;
 /// The average interval between staggered updates.
 const STAGGER_INTERVAL: Duration = Duration::from_micros(500);
@@ -99,7 +99,7 @@ impl v1::cluster_server::Cluster for Cluster {
             Some((Ok::<_, Status>(topology), watch))
         });
         let mut response = Response::<Self::WatchTopologyStream>::new(Box::pin(messages));
-        // For clients whose DNS still returns the old address of a member.
+        // Send the members' IP addresses, for clients whose DNS still returns an old address.
         for (address, ip) in self.context.replica().client_ips() {
             if let Ok(value) = format!("{address}={ip}").parse() {
                 response.metadata_mut().append("quorate-member-ip", value);
@@ -130,7 +130,6 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 }
 
-/// One topology stream.
 struct TopologyWatch {
     context: ServiceContext,
     listeners: Arc<()>,

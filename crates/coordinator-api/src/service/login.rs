@@ -13,7 +13,7 @@ use crate::{deadline, status};
 
 /// Methods that need no login: clients use them to find a replica to log in at, and operators need them when
 /// there is no leader.
-const OPEN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
+const METHODS_WITHOUT_LOGIN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
 
 /// Puts the check in front of all routes, so that a new RPC is covered by default.
 pub(super) fn protect(router: Router, authorizer: Arc<dyn Authorizer>) -> Router {
@@ -28,7 +28,7 @@ pub(super) fn protect(router: Router, authorizer: Arc<dyn Authorizer>) -> Router
 struct Login(Arc<dyn Authorizer>);
 
 fn needs_login(path: &str) -> bool {
-    path.starts_with("/quorate.v1.") && !OPEN.contains(&path)
+    path.starts_with("/quorate.v1.") && !METHODS_WITHOUT_LOGIN.contains(&path)
 }
 
 async fn check(State(login): State<Login>, request: Request, next: Next) -> Response {

@@ -32,7 +32,6 @@ impl Drop for Fixture {
 }
 
 impl Fixture {
-    /// A fixture in which these leases are granted.
     pub(crate) fn with_leases(leases: &[i64]) -> Self {
         let (replica, shutdown, tasks) = (TestReplica::new(), CancellationToken::new(), TaskTracker::new());
         replica.grant_leases(leases);
@@ -60,7 +59,6 @@ impl Fixture {
         self.replica.image().kv_range(&range).unwrap().count == 1
     }
 
-    /// Waits until a key exists, or until it does not.
     pub(crate) async fn wait_for_key(&self, key: &str, exists: bool) {
         let mut revisions = self.replica.kv_revisions().await;
         let seen = revisions.wait_for(|_| self.has(key) == exists).await;

@@ -4,9 +4,9 @@
 //! caught up continues with live events, and misses or repeats none. A watch on a compacted revision is
 //! cancelled with the compaction revision.
 //!
-//! No event is missed, because a stream subscribes to a watch's keys before it takes the image that the watch
-//! reads. So the hub delivers every relevant change that is newer than that image. No event is repeated,
-//! because each watch skips the revisions below its next one.
+//! No event is missed, because a stream subscribes to a watch's keys before it takes the image (a read-only
+//! view of the state) that the watch reads. So the hub, which distributes live changes, delivers every newer
+//! change. No event is repeated, because each watch skips the revisions below its `next` revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ const PAGE_SETS: usize = 1_024;
 /// A page ends after the revision at which its matches, over all watches, reach this number.
 const PAGE_MATCHES: usize = 4_096;
 
-/// The result of reading one page of the history.
 #[derive(Debug, Default)]
 pub(super) struct Page {
     /// The watches that ended because their next revision is compacted.
@@ -37,11 +36,11 @@ pub(super) struct Page {
 
 /// Reads the next page for the unsynced watches.
 pub(super) fn read(watches: &mut Watches, image: &Image) -> Page {
-    let floor = image.kv_history_floor();
+    let oldest_retained = image.kv_history_floor();
     let mut page = Page {
-        ended: watches.end_compacted(floor),
-        // The floor is above the compacted revision if this replica does not have that revision's changes.
-        compacted: image.kv_compacted().max(floor),
+        ended: watches.end_compacted(oldest_retained),
+        // The history starts after the compacted revision if this replica lacks that revision's changes.
+        compacted: image.kv_compacted().max(oldest_retained),
         ..Page::default()
     };
     let Some((_, next)) = watches.oldest_unsynced() else {
@@ -49,7 +48,7 @@ pub(super) fn read(watches: &mut Watches, image: &Image) -> Page {
     };
     page.position = Revision(next.0 - 1);
     let Ok(history) = image.kv_history(next) else {
-        // Not reached: `next` is not below the floor.
+        // Not reached: `next` is within the retained history.
         return page;
     };
     let mut matches = 0;

@@ -7,6 +7,7 @@ use super::*;
 use crate::testing::{TestReplica, delete_command, put_command};
 use crate::watch::testing::watch;
 
+/// Each tuple is a watch's id, key, range end and next revision.
 fn unsynced(list: &[(WatchId, &str, &str, u64)]) -> Watches {
     let mut watches = Watches::default();
     for (id, key, range_end, next) in list {
@@ -146,7 +147,7 @@ fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
 }
 
 #[test]
-fn a_watch_at_a_bumped_revision_waits_for_the_next_write() {
+fn after_a_revision_bump_a_watch_at_the_new_revision_waits_and_an_older_watch_ends() {
     let image = replica_with_history().image().with_bumped_revisions(100).unwrap();
     let records = image.snapshot_records().map(Ok::<_, std::convert::Infallible>);
     let restored = quorate_machine::Machine::restore(records).unwrap();

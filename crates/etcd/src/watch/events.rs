@@ -87,7 +87,7 @@ fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
     }
 }
 
-/// The row that the change's key had before the set's revision.
+/// The key-value (`Row`) that the change's key had before the set's revision.
 fn previous_row<'a>(set: &'a ChangeSet, change: &'a Change) -> Option<&'a Arc<Row>> {
     let before = change.before.as_ref()?;
     if before.mod_revision != set.revision {
@@ -139,6 +139,7 @@ mod tests {
         }
     }
 
+    /// `+key=value@<create revision>.<mod revision>v<version>` for a put, and `-` for a deletion.
     fn format_event(event: &Event) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let kv = event.kv.as_ref().expect("every event has a key");
@@ -172,7 +173,7 @@ mod tests {
                 true,
                 vec!["+a=1@9.9v1"],
             ),
-            ("another key", ("x", ""), vec![], false, vec![]),
+            ("unchanged key", ("x", ""), vec![], false, vec![]),
             ("prev_kv", ("b", ""), vec![], true, vec!["+b=2@3.9v7 was 1@5"]),
             ("a deletion", ("c", ""), vec![], false, vec!["-c=@0.9v0"]),
             (
@@ -204,14 +205,14 @@ mod tests {
                 vec!["+d=5@9.9v1"],
             ),
             (
-                "neither",
+                "no puts and no deletions",
                 ("", "\0"),
                 vec![Nodelete as i32, Noput as i32],
                 true,
                 vec![],
             ),
             (
-                "unknown filters",
+                "unknown filters are ignored",
                 ("a", ""),
                 vec![7, -1],
                 false,

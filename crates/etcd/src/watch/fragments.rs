@@ -72,13 +72,13 @@ mod tests {
     #[test]
     fn only_an_oversized_response_is_split() {
         let cases: [(&str, &[usize], &[usize]); 7] = [
-            ("small", &[10, 10, 10], &[3]),
-            ("nothing", &[], &[0]),
-            ("one that is too large", &[5_000], &[1]),
-            ("two per fragment", &[400, 400, 400, 400, 400], &[2, 2, 1]),
-            ("large ones among small ones", &[10, 5_000, 10, 10], &[1, 1, 2]),
-            ("large ones", &[5_000, 5_000], &[1, 1]),
-            ("many", &[1; 200], &[58, 56, 54, 32]),
+            ("a small response", &[10, 10, 10], &[3]),
+            ("no events", &[], &[0]),
+            ("one oversized event", &[5_000], &[1]),
+            ("two events per fragment", &[400, 400, 400, 400, 400], &[2, 2, 1]),
+            ("a large event among small events", &[10, 5_000, 10, 10], &[1, 1, 2]),
+            ("two large events", &[5_000, 5_000], &[1, 1]),
+            ("many tiny events", &[1; 200], &[58, 56, 54, 32]),
         ];
         for (case, values, want) in cases {
             let whole = response(values);

@@ -1,9 +1,9 @@
 //! Distributes each change to the streams that watch its key.
 //!
 //! One task reads each change set once, however many watches there are, and finds the interested streams in
-//! an index. It never waits for a stream. After a stream has subscribed to keys and then taken an image, it
-//! receives every change to those keys that is newer than the image. The numbers of streams and watches, and
-//! the total size of their keys, are bounded per replica.
+//! an index. It never waits for a stream. After a stream has subscribed to keys and then taken an image (a
+//! read-only view of the state), it receives every newer change to those keys. The numbers of streams and
+//! watches, and the total size of their keys, are bounded per replica.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -63,7 +63,6 @@ pub(super) struct Hub {
     subscriptions: Mutex<Subscriptions>,
     /// All revisions up to this one have been distributed.
     distributed: watch::Sender<Revision>,
-    /// Notified when a stream is opened.
     opened: Notify,
 }
 
@@ -76,7 +75,6 @@ struct Subscriptions {
     key_bytes: usize,
 }
 
-/// A stream in the index.
 struct Subscriber {
     stream: u64,
     inbox: Arc<Inbox>,
@@ -133,7 +131,6 @@ impl Hub {
         })
     }
 
-    /// The number of watches of all streams.
     pub(super) fn watch_count(&self) -> usize {
         self.subscriptions().watches
     }
@@ -144,7 +141,7 @@ impl Hub {
         let mut next = None;
         loop {
             if self.subscriptions().inboxes.is_empty() {
-                // There are no streams, so take no images, which would slow down writes. The next stream
+                // There are no streams, so avoid holding images, which force writes to copy. The next stream
                 // starts from the history.
                 next = None;
                 let ended = async { while revisions.changed().await.is_ok() {} };
@@ -209,6 +206,7 @@ impl Hub {
         }
     }
 
+    /// Tells every stream that it may have missed the changes since revision `from`.
     fn mark_gap(&self, from: Revision) {
         let inboxes: Vec<_> = self.subscriptions().inboxes.values().cloned().collect();
         for inbox in inboxes {
@@ -233,7 +231,6 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Adds a watch on these keys.
     pub(super) fn subscribe(&mut self, keys: &Keys) -> Result<(), LimitReached> {
         let limits = self.hub.limits;
         {
@@ -253,7 +250,6 @@ impl Feed {
         Ok(())
     }
 
-    /// Removes a watch on these keys.
     pub(super) fn unsubscribe(&mut self, keys: &Keys) {
         let Some(watches) = self.subscribed.get_mut(keys) else {
             return;

@@ -40,15 +40,15 @@ fn read(feed: &Feed) -> (Vec<u64>, Option<u64>) {
 async fn each_stream_receives_only_matching_changes() {
     let (replica, hub) = (TestReplica::new(), Hub::new(Limits::default()));
     let next = hub.distribute_from(None, &replica.image()).await;
-    let one = feed(&hub, &[("a", ""), ("a", "c"), ("", "\0")]);
-    let two = feed(&hub, &[("a", ""), ("a", "")]);
-    let three = feed(&hub, &[("x", "")]);
+    let first = feed(&hub, &[("a", ""), ("a", "c"), ("", "\0")]);
+    let second = feed(&hub, &[("a", ""), ("a", "")]);
+    let third = feed(&hub, &[("x", "")]);
     replica.put(&[("a", "1"), ("b", "1"), ("c", "1"), ("x", "1")]);
     let next = hub.distribute_from(Some(next), &replica.image()).await;
-    assert_eq!((next, one.distributed()), (Revision(6), Revision(5)));
-    assert_eq!(read(&one), (vec![2, 3, 4, 5], None));
-    assert_eq!(read(&two), (vec![2], None));
-    assert_eq!(read(&three), (vec![5], None));
+    assert_eq!((next, first.distributed()), (Revision(6), Revision(5)));
+    assert_eq!(read(&first), (vec![2, 3, 4, 5], None));
+    assert_eq!(read(&second), (vec![2], None));
+    assert_eq!(read(&third), (vec![5], None));
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn a_large_change_set_is_delivered_once() {
 }
 
 #[tokio::test]
-async fn a_stream_opened_before_the_hub_starts_gets_a_gap() {
+async fn a_stream_opened_before_the_hub_starts_is_told_that_it_missed_changes() {
     let (replica, hub) = (TestReplica::new(), Hub::new(Limits::default()));
     let early = feed(&hub, &[("a", "")]);
     replica.put(&[("a", "1")]);
@@ -110,25 +110,25 @@ async fn limits_are_enforced_and_capacity_is_released() {
         key_bytes: 10,
     };
     let hub = Hub::new(limits);
-    let mut one = feed(&hub, &[("a", ""), ("a", "")]);
-    let mut two = feed(&hub, &[("a", "")]);
+    let mut first = feed(&hub, &[("a", ""), ("a", "")]);
+    let mut second = feed(&hub, &[("a", "")]);
     assert_eq!(hub.open().map(|_| ()), Err(LimitReached), "too many streams");
     assert_eq!(
-        two.subscribe(&keys("a", "")),
+        second.subscribe(&keys("a", "")),
         Err(LimitReached),
         "too many watches"
     );
-    one.unsubscribe(&keys("a", ""));
+    first.unsubscribe(&keys("a", ""));
     assert_eq!(
-        two.subscribe(&keys("12345", "12346")),
+        second.subscribe(&keys("12345", "12346")),
         Err(LimitReached),
         "too many bytes"
     );
-    assert_eq!(two.subscribe(&keys("1234", "1235")), Ok(()));
-    two.unsubscribe(&keys("not there", ""));
-    drop(two);
-    let three = feed(&hub, &[("a", ""), ("b", "")]);
-    drop((one, three));
+    assert_eq!(second.subscribe(&keys("1234", "1235")), Ok(()));
+    second.unsubscribe(&keys("not there", ""));
+    drop(second);
+    let third = feed(&hub, &[("a", ""), ("b", "")]);
+    drop((first, third));
     let subscriptions = hub.subscriptions();
     assert_eq!(
         (

@@ -26,7 +26,7 @@ struct Queue {
     bytes: usize,
     /// The newest revision that was delivered.
     newest: Revision,
-    /// The first revision that was missed. Nothing more is queued until the stream has received this.
+    /// The first revision that was missed. Nothing more is queued until the stream has received the `Gap`.
     gap_from: Option<Revision>,
 }
 
@@ -82,7 +82,6 @@ impl Inbox {
         }
     }
 
-    /// Whether no update is pending.
     pub(super) fn is_empty(&self) -> bool {
         let queue = self.queue();
         queue.sets.is_empty() && queue.gap_from.is_none()
@@ -146,25 +145,25 @@ mod tests {
         let count = WATCH_QUEUE_SETS as u64;
         let cases: [(&str, Vec<(u64, usize)>, Vec<u64>, Option<u64>); 4] = [
             (
-                "too many",
+                "too many sets",
                 (1..count + 5).map(|revision| (revision, 1)).collect(),
                 (1..=count).collect(),
                 Some(count + 1),
             ),
             (
-                "too large",
+                "too many bytes",
                 vec![(1, WATCH_QUEUE_BYTES - 1), (2, 1), (4, 1), (5, 1)],
                 vec![1, 2],
                 Some(4),
             ),
             (
-                "one that is too large by itself",
+                "an empty queue accepts an oversized set",
                 vec![(3, 9 * WATCH_QUEUE_BYTES)],
                 vec![3],
                 None,
             ),
             (
-                "one behind it",
+                "the set after an oversized set is missed",
                 vec![(3, 9 * WATCH_QUEUE_BYTES), (4, 0)],
                 vec![3],
                 Some(4),

@@ -59,7 +59,7 @@ impl Keys {
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         match self {
-            Self::One(one) => **one == *key,
+            Self::One(watched) => **watched == *key,
             Self::Range(range) => range.contains(key),
         }
     }
@@ -67,7 +67,7 @@ impl Keys {
     /// The `key` and `range_end` of a read of these keys.
     pub(super) fn bounds(&self) -> (Bytes, Bytes) {
         match self {
-            Self::One(one) => (one.clone(), Bytes::new()),
+            Self::One(key) => (key.clone(), Bytes::new()),
             Self::Range(Range { first, end }) => match end {
                 RangeEnd::Before(bound) => (first.clone(), bound.clone()),
                 RangeEnd::Unbounded => (first.clone(), Bytes::from_static(&[0])),
@@ -88,6 +88,7 @@ mod tests {
 
     #[test]
     fn keys_and_range_ends_mean_what_they_mean_in_etcd() {
+        // The key, the range end, and for a valid range some keys inside it and some outside it.
         type Case = (
             &'static [u8],
             &'static [u8],
@@ -107,14 +108,14 @@ mod tests {
         for (key, range_end, want) in cases {
             let keys = Keys::of(key, range_end);
             assert_eq!(keys.is_some(), want.is_some(), "{key:?} to {range_end:?}");
-            let (Some(keys), Some((within, without))) = (keys, want) else {
+            let (Some(keys), Some((inside, outside))) = (keys, want) else {
                 continue;
             };
-            for one in *within {
-                assert!(keys.contains(one), "{keys:?} and {one:?}");
+            for key in *inside {
+                assert!(keys.contains(key), "{keys:?} must contain {key:?}");
             }
-            for other in *without {
-                assert!(!keys.contains(other), "{keys:?} and {other:?}");
+            for key in *outside {
+                assert!(!keys.contains(key), "{keys:?} must not contain {key:?}");
             }
             let (key, range_end) = keys.bounds();
             assert_eq!(keys.bytes(), key.len() + range_end.len());

@@ -59,7 +59,7 @@ pub(crate) struct Watch<R> {
 }
 
 impl<R: ReplicaApi> Watch<R> {
-    /// All streams end when `shutdown` is cancelled.
+    /// `guard` checks the callers' permissions. All streams end when `shutdown` is cancelled.
     pub(crate) fn new(replica: R, guard: Guard, shutdown: CancellationToken) -> Self {
         Self {
             replica,
@@ -72,7 +72,7 @@ impl<R: ReplicaApi> Watch<R> {
 
     /// Sets the interval of progress notifications. As in etcd, it is at least 100 ms.
     pub(crate) fn with_progress_every(mut self, interval: Duration) -> Self {
-        // A year is as good as never, and cannot overflow the clock.
+        // Cap the interval at a year, so that adding it to an instant cannot overflow.
         self.progress_every = interval.clamp(Duration::from_millis(100), Duration::from_secs(365 * 86_400));
         self
     }
@@ -114,7 +114,6 @@ impl<R: ReplicaApi> Watch<R> {
         Ok(responses(stream))
     }
 
-    /// Opens a stream that serves `requests`.
     fn open<S>(
         &self,
         requests: S,

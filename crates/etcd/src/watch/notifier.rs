@@ -1,7 +1,7 @@
 //! Notifies a waiter that a key has changed, so that it rechecks the state.
 //!
-//! A waiter that subscribes to a key and then takes an image is notified of every later change to the key.
-//! Several changes may cause one notification, which does not say what changed.
+//! A lock or election waiter that subscribes to a key and then reads the state is notified of every later
+//! change to the key. Several changes may cause one notification, which does not say what changed.
 
 use std::sync::Arc;
 

@@ -50,7 +50,6 @@ impl Outgoing {
         self.batches.push_back((fields, batch));
     }
 
-    /// The next response.
     pub(super) fn next(&mut self, watches: &mut Watches) -> Option<WatchResponse> {
         loop {
             if let Some(response) = self.responses.pop_front() {
@@ -111,7 +110,7 @@ impl Batch {
                         }
                     }
                     last = set.revision;
-                    // Never split a revision: the one that reaches a limit is the last in the response.
+                    // Never split a revision: the revision that reaches a limit ends the response.
                     if count >= WATCH_RESPONSE_REVISIONS || bytes >= WATCH_RESPONSE_BYTES {
                         break;
                     }
@@ -125,7 +124,6 @@ impl Batch {
     }
 }
 
-/// Bytes of keys and values.
 fn event_bytes(event: &Event) -> usize {
     let bytes = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
     bytes(&event.kv) + bytes(&event.prev_kv)

@@ -16,6 +16,7 @@ const FIELDS: HeaderFields = HeaderFields {
     term: Term(4),
 };
 
+/// Each tuple is a watch's id, key, `fragment` flag and filters.
 fn watches(list: &[(WatchId, &str, bool, &[i32])]) -> Watches {
     let mut watches = Watches::default();
     for (id, key, fragment, filters) in list {
@@ -30,7 +31,7 @@ fn watches(list: &[(WatchId, &str, bool, &[i32])]) -> Watches {
     watches
 }
 
-/// Puts of these keys with values of so many bytes.
+/// A change set that puts these keys, each with a value of size `bytes`.
 fn set(revision: u64, keys: &[&'static str], bytes: usize) -> Arc<ChangeSet> {
     let row = Arc::new(Row {
         value: Bytes::from(vec![0; bytes]),
@@ -79,7 +80,7 @@ fn history_is_sent_in_whole_revisions_and_bounded_responses() {
     let half = WATCH_RESPONSE_BYTES / 2;
     let cases: Vec<(&str, Vec<Arc<ChangeSet>>, Vec<(WatchId, i64, usize)>)> = vec![
         (
-            "a few revisions share a response with the position in its header",
+            "a few revisions share a response whose header has the last revision read",
             vec![set(3, &["a"], 1), set(5, &["a", "a"], 1)],
             vec![(1, 9_999, 3)],
         ),

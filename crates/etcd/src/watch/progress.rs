@@ -31,7 +31,7 @@ impl Progress {
         self.target = self.target.max(Some(revision));
     }
 
-    /// Schedules a notification for each watch that asked for them and has had no events since the last tick.
+    /// Schedules a notification for each `progress_notify` watch without events since the last tick.
     pub(super) fn tick(&mut self, watches: &mut Watches, revision: Revision) {
         for (id, watch) in watches.live_mut() {
             if watch.notify {
@@ -98,35 +98,35 @@ mod tests {
     fn a_progress_request_waits_until_all_watches_are_synced() {
         let cases: Vec<(&str, Watches, u64, Vec<WatchId>, bool)> = vec![
             (
-                "synced",
+                "all watches are synced",
                 watches(&[(1, 0, false, false), (2, 5, false, true)]),
                 9,
                 vec![ALL],
                 true,
             ),
             (
-                "the hub is behind the request",
+                "the requested revision is not delivered yet",
                 watches(&[(1, 0, false, false)]),
                 8,
                 vec![],
                 false,
             ),
             (
-                "the hub is ahead of the request",
+                "a newer revision is already delivered",
                 watches(&[(1, 0, false, false)]),
                 12,
                 vec![ALL],
                 true,
             ),
             (
-                "one is behind",
+                "a watch is unsynced",
                 watches(&[(1, 0, false, false), (2, 2, true, false)]),
                 9,
                 vec![],
                 false,
             ),
             (
-                "one begins later",
+                "a watch starts in the future",
                 watches(&[(1, 0, false, false), (2, 10, false, false)]),
                 9,
                 vec![],

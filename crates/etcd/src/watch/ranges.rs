@@ -10,7 +10,6 @@ use std::hash::{BuildHasher, RandomState};
 
 use super::keys::{Range, RangeEnd};
 
-/// A map from key ranges to values.
 pub(super) struct Ranges<V> {
     root: Tree<V>,
     hasher: RandomState,
@@ -25,9 +24,7 @@ struct Node<V> {
     priority: u64,
     /// The furthest end of any range in this subtree.
     max_end: RangeEnd,
-    /// Ranges before this one.
     left: Tree<V>,
-    /// Ranges after this one.
     right: Tree<V>,
 }
 
@@ -79,8 +76,8 @@ impl<V> Ranges<V> {
 impl<V> Node<V> {
     /// Recomputes `max_end` after a child has changed.
     fn update_max_end(&mut self) {
-        let below = [&self.left, &self.right].into_iter().flatten();
-        let furthest = below.map(|node| &node.max_end).fold(&self.range.end, Ord::max);
+        let children = [&self.left, &self.right].into_iter().flatten();
+        let furthest = children.map(|node| &node.max_end).fold(&self.range.end, Ord::max);
         if self.max_end != *furthest {
             self.max_end = furthest.clone();
         }
@@ -192,7 +189,6 @@ mod tests {
         }
     }
 
-    /// A deterministic pseudo-random generator.
     struct Random(u64);
 
     impl Random {
@@ -211,15 +207,15 @@ mod tests {
         let Some(node) = tree else {
             return;
         };
-        let below = [&node.left, &node.right];
-        for child in below.into_iter().flatten() {
+        let children = [&node.left, &node.right];
+        for child in children.into_iter().flatten() {
             assert!(child.priority <= node.priority && child.max_end <= node.max_end);
         }
-        let reached = below
+        let is_end_of_a_child = children
             .into_iter()
             .flatten()
             .any(|child| child.max_end == node.max_end);
-        assert!(reached || node.max_end == node.range.end);
+        assert!(is_end_of_a_child || node.max_end == node.range.end);
         check(&node.left);
         check(&node.right);
     }
@@ -250,7 +246,7 @@ mod tests {
             let mut found = Vec::new();
             ranges.for_each_containing(&key, &mut |value| found.push(*value));
             let within = list.iter().filter(|(range, _)| range.contains(&key));
-            // Both in the order of the ranges.
+            // Both lists are sorted by range.
             assert_eq!(found, within.map(|(_, value)| *value).collect::<Vec<_>>());
         }
         for range in list.keys() {

@@ -43,25 +43,23 @@ use crate::require_leader;
 
 /// The watch id in the response to a rejected create request.
 const INVALID_WATCH_ID: WatchId = -1;
-/// Revision 1 is the empty keyspace. It has no events that a compaction could take from a watch.
+/// Revision 1 is the empty keyspace and has no events, so a watch loses nothing if it is compacted.
 const FIRST_WRITE: Revision = Revision(2);
 
-/// The dependencies and settings of a stream.
 pub(super) struct StreamContext<R> {
     pub(super) replica: R,
+    /// Checks the caller's permissions.
     pub(super) guard: Guard,
     /// The credentials with which the client opened the stream.
     pub(super) credentials: Credentials,
+    /// The stream's subscription at the hub, which distributes live changes.
     pub(super) feed: Feed,
-    /// Cancelled when the server stops.
     pub(super) shutdown: CancellationToken,
     /// Set if the client sent `hasleader`. Becomes true when this replica has lost the leader.
     pub(super) leader_lost: Option<watch::Receiver<bool>>,
-    /// The interval of periodic progress notifications.
     pub(super) progress_every: Duration,
 }
 
-/// The state of one watch stream.
 pub(super) struct WatchStream<R, S> {
     context: StreamContext<R>,
     /// `None` once the client has half-closed the stream.
@@ -72,13 +70,13 @@ pub(super) struct WatchStream<R, S> {
     ticks: Interval,
     /// A watch was created while no leader could confirm that authentication is off.
     has_unconfirmed_watch: bool,
+    /// Resolves with an error when this replica wants the client to move to another replica.
     gate_rejection: BoxFuture<'static, Status>,
     /// Ends the stream once the outgoing responses are sent.
     last_error: Option<Status>,
     is_finished: bool,
 }
 
-/// Why a stream woke up.
 enum Wakeup {
     Request(Option<Result<WatchRequest, Status>>),
     Update(Update),
@@ -100,8 +98,7 @@ where
 {
     pub(super) fn new(context: StreamContext<R>, requests: S) -> Self {
         let every = context.progress_every;
-        // Add up to a tenth as jitter, so that the streams of a restarted client do not all send progress at
-        // once.
+        // Add up to 10% jitter, so that a restarted client's streams do not all send progress at once.
         let tenth = u64::try_from(every.as_micros() / 10).unwrap_or(u64::MAX).max(1);
         let random = RandomState::new().hash_one(0);
         let every = every + Duration::from_micros(random % tenth);
@@ -121,17 +118,16 @@ where
         }
     }
 
-    /// Ends the stream when `gate` sends its client away.
+    /// Ends the stream when `gate` reports that this replica is cut off from the leader.
     pub(super) fn with_gate(mut self, gate: &Gate) -> Self {
         self.gate_rejection = gate.rejection();
         self
     }
 
-    /// The next response; `None` after the last.
     pub(super) async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
         while !self.is_finished {
             if let Some(response) = self.outgoing.next(&mut self.watches) {
-                if self.has_unconfirmed_watch && self.may_need_login() {
+                if self.has_unconfirmed_watch && self.may_auth_be_enabled() {
                     self.is_finished = true;
                     return Some(Err(error::watches_unauthorized()));
                 }
@@ -162,7 +158,7 @@ where
                     let checked = tokio::select! {
                         biased;
                         checked = self.caller().check(&create) => checked?,
-                        status = &mut self.gate_rejection => return self.send_away(status),
+                        status = &mut self.gate_rejection => return self.end_for_reconnect(status),
                     };
                     self.has_unconfirmed_watch |= !checked.is_confirmed;
                     self.create(&create, checked.permitted)?;
@@ -192,7 +188,7 @@ where
             }
             Wakeup::Distributed => {}
             Wakeup::LeaderLost => return Err(error::no_leader()),
-            Wakeup::Rejected(status) => self.send_away(status)?,
+            Wakeup::Rejected(status) => self.end_for_reconnect(status)?,
             Wakeup::Shutdown => return Err(error::stopped()),
         }
         Ok(())
@@ -222,10 +218,10 @@ where
         }
     }
 
-    /// Ends the stream so that its watches resume elsewhere. A client resumes after the last response of each
-    /// watch, and for an idle one that revision may be compacted. So such a watch first gets a progress
-    /// notification.
-    fn send_away(&mut self, status: Status) -> Result<(), Status> {
+    /// Ends the stream so that its watches resume on another replica. A client resumes each watch after its
+    /// last response, and for an idle watch that revision may be compacted. So such a watch first gets a
+    /// progress notification.
+    fn end_for_reconnect(&mut self, status: Status) -> Result<(), Status> {
         let compacted = self.image()?.kv_compacted();
         // Read the revision before checking the inbox, as in `report_progress`.
         let distributed = self.context.feed.distributed();
@@ -249,9 +245,9 @@ where
         }
     }
 
-    /// Reads the state itself, because [`ReplicaApi::auth_is_on`] can trail the events of a batch that is
-    /// being applied.
-    fn may_need_login(&self) -> bool {
+    /// Reads the setting from the state, because the cached [`ReplicaApi::auth_is_on`] can lag behind the
+    /// events of a batch that is being applied.
+    fn may_auth_be_enabled(&self) -> bool {
         match self.image() {
             Ok(image) => image.kv_auth().is_on(),
             Err(_) => true,
@@ -411,7 +407,7 @@ struct Caller<R> {
 /// The result of authorising a watch.
 struct Checked {
     permitted: Result<(), WatchRejection>,
-    /// Whether a leader confirmed the state that decided it.
+    /// Whether a leader confirmed that the state used for the check is current.
     is_confirmed: bool,
 }
 

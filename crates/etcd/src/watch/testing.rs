@@ -17,7 +17,6 @@ use crate::testing::{TestReplica, bytes, error_of};
 
 pub(super) type Requests = Pin<Box<dyn Stream<Item = Result<WatchRequest, Status>> + Send>>;
 
-/// A `Watch` service and its background task.
 pub(super) struct Fixture {
     pub(super) replica: TestReplica,
     pub(super) watch: Arc<Watch<TestReplica>>,
@@ -30,7 +29,6 @@ impl Drop for Fixture {
     }
 }
 
-/// A client's end of a stream.
 pub(super) struct Client {
     pub(super) requests: Option<mpsc::UnboundedSender<Result<WatchRequest, Status>>>,
     pub(super) stream: WatchStream<TestReplica, Requests>,
@@ -99,6 +97,7 @@ pub(super) fn watch(key: &str, range_end: &str, next: u64) -> watches::Watch {
     }
 }
 
+/// A request to watch these keys from now on.
 pub(super) fn on(key: &str, range_end: &str) -> WatchCreateRequest {
     WatchCreateRequest {
         key: bytes(key),

@@ -1,4 +1,5 @@
-//! Tests of watch streams on an in-memory replica.
+//! Tests of watch streams on an in-memory replica. An event is written `+key=value@revision` for a put, and
+//! `-key=@revision` for a deletion. `events(..)` takes a watch id, a header revision and such events.
 
 use std::collections::BTreeMap;
 
@@ -143,7 +144,7 @@ async fn a_rejected_watch_gets_a_reason_and_the_stream_stays_open() {
     assert_eq!(
         client.create_rejected(since("b", "a", -1)).await,
         compacted,
-        "this check comes first"
+        "the start revision is checked before the range"
     );
     assert_eq!(client.create_rejected(on("b", "a")).await, empty);
     assert_eq!(client.create_rejected(on("b", "b")).await, empty);
@@ -152,7 +153,7 @@ async fn a_rejected_watch_gets_a_reason_and_the_stream_stays_open() {
     assert_eq!(
         client.create_rejected(with_id(5, on("b", "a"))).await,
         empty,
-        "this check comes first"
+        "the range is checked before the watch id"
     );
     // Cancelling an unknown watch and an empty request are both ignored.
     client.send_request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 77 }));
@@ -315,7 +316,6 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
                     next += 1;
                 }
                 if number % 5 == 0 {
-                    // Make some readers slow.
                     tokio::task::yield_now().await;
                 }
             }
@@ -531,7 +531,7 @@ async fn exceeding_a_limit_gets_a_specific_error() {
     });
     let fixture = start(watch).await;
     let mut client = fixture.client();
-    let rejected = fixture.try_client(false).map(|_| ()).expect_err("too many");
+    let rejected = fixture.try_client(false).map(|_| ()).expect_err("over the limit");
     assert_eq!(
         (rejected.code(), rejected.message()),
         (Code::ResourceExhausted, "etcdserver: too many requests")
@@ -554,10 +554,11 @@ async fn a_watch_needs_read_permission_for_all_its_keys() {
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     let no_user = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
-    let mut one = fixture.client_as("one");
-    one.create(on("a", "m")).await;
+    // The user "one" may read the keys from "a" up to "m". The user "none" does not exist.
+    let mut limited = fixture.client_as("one");
+    limited.create(on("a", "m")).await;
     for (key, range_end) in [("a", "n"), ("a", "\0"), ("", ""), ("", "\0"), ("m", "")] {
-        let reason = one.create_rejected(on(key, range_end)).await;
+        let reason = limited.create_rejected(on(key, range_end)).await;
         assert_eq!(reason, denied, "{key:?} {range_end:?}");
     }
     fixture.client_as("root").create(on("", "\0")).await;

@@ -1,6 +1,6 @@
 //! The watches of one stream.
 //!
-//! A watch receives the revisions from its next one on, and none twice. A *synced* watch receives live
+//! A watch receives the revisions from `Watch::next` on, each once. A *synced* watch receives live
 //! changes from the hub. An *unsynced* watch is behind, and reads the history ([`super::catch_up`]). An
 //! *ended* watch needed a compacted revision; only its id remains, until the client cancels it.
 
@@ -102,7 +102,7 @@ impl Watches {
         self.all.get_mut(&id)?.as_mut()
     }
 
-    /// The watches that have not ended.
+    /// The watches that have not ended, whether synced or unsynced.
     pub(super) fn live(&self) -> impl Iterator<Item = (WatchId, &Watch)> {
         self.all
             .iter()
@@ -130,9 +130,9 @@ impl Watches {
         nexts.min_by_key(|(_, next)| *next)
     }
 
-    /// Ends and returns the unsynced watches whose next revision is below `floor`.
-    pub(super) fn end_compacted(&mut self, floor: Revision) -> Vec<(WatchId, Watch)> {
-        let is_below = |id: &WatchId| self.get(*id).is_some_and(|watch| watch.next < floor);
+    /// Ends and returns the unsynced watches whose next revision is below `oldest_retained`.
+    pub(super) fn end_compacted(&mut self, oldest_retained: Revision) -> Vec<(WatchId, Watch)> {
+        let is_below = |id: &WatchId| self.get(*id).is_some_and(|watch| watch.next < oldest_retained);
         let below: Vec<WatchId> = self.unsynced.iter().copied().filter(is_below).collect();
         let ended = below.into_iter().map(|id| Some((id, self.end(id)?)));
         ended.flatten().collect()

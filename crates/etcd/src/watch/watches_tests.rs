@@ -64,7 +64,7 @@ fn ids_are_chosen_as_etcd_chooses_them() {
 }
 
 #[test]
-fn a_watch_gets_no_revision_twice_and_none_before_its_own() {
+fn a_watch_gets_no_revision_twice_and_none_before_its_start() {
     let mut watches = Watches::default();
     watches.add(1, watch("a", "", 5), false);
     watches.add(2, watch("a", "c", 7), false);
@@ -92,13 +92,13 @@ fn an_unsynced_watch_catches_up_without_a_gap_or_a_duplicate() {
     watches.add(1, watch("a", "", 2), true);
     watches.add(2, watch("a", "", 4), true);
     watches.add(3, watch("a", "", 9), false);
-    // A page up to 5.
+    // Read a page of the history, up to revision 5.
     assert_eq!(unsynced_ids(&watches, 3, &["a"]), [1]);
     assert_eq!(unsynced_ids(&watches, 5, &["a"]), [1, 2]);
     watches.advance_unsynced(Revision(5), false);
-    assert_eq!(synced_ids(&mut watches, 6, &["a"]), [0; 0], "still behind");
+    assert_eq!(synced_ids(&mut watches, 6, &["a"]), [0; 0], "watches are unsynced");
     assert_eq!(unsynced_ids(&watches, 5, &["a"]), [0; 0], "already delivered");
-    // The last one, up to 8.
+    // Read the last page, up to revision 8.
     watches.advance_unsynced(Revision(8), true);
     assert!(!watches.has_unsynced());
     assert_eq!(synced_ids(&mut watches, 8, &["a"]), [0; 0], "already delivered");
@@ -106,7 +106,7 @@ fn an_unsynced_watch_catches_up_without_a_gap_or_a_duplicate() {
 }
 
 #[test]
-fn after_a_gap_synced_watches_resume_from_the_first_missed_revision() {
+fn after_missed_changes_synced_watches_resume_from_the_first_missed_revision() {
     let mut watches = Watches::default();
     watches.add(1, watch("a", "", 2), false);
     watches.add(2, watch("b", "", 20), false);

@@ -1,4 +1,4 @@
-//! Collects the reports of all members.
+//! Collects the status reports of all members for the web console.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) struct ClusterReports {
     pub(super) me: u64,
     pub(super) cluster: ClusterStatus,
     pub(super) reports: BTreeMap<u64, Result<Report, NoReport>>,
-    /// Includes members that have stopped responding.
+    /// The samples for the graphs, including those of members that have stopped responding.
     pub(super) samples: BTreeMap<u64, Vec<Sample>>,
     /// Oldest first.
     pub(super) leader_changes: Vec<v1::LeaderChange>,

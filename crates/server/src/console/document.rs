@@ -10,7 +10,7 @@ use super::history::Sample;
 use super::{roles, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
-/// `image` is this replica's state. It is `None` before the replica has joined and after a fault.
+/// `image` is a view of this replica's state, or `None` before the replica has joined and after a fault.
 pub(super) fn build(
     collected: &ClusterReports,
     image: Option<Image>,
@@ -20,7 +20,7 @@ pub(super) fn build(
     let (cluster, image) = (&collected.cluster, image.as_ref());
     let leader = cluster.leader_with_majority();
     let leaders_report = leader.and_then(|leader| collected.report(leader));
-    let suspects = leaders_report.map(|report| report.suspect_sessions.as_slice());
+    let disconnected = leaders_report.map(|report| report.suspect_sessions.as_slice());
     let alarms = image.map(Image::kv_alarms).unwrap_or_default();
     let members = cluster.replicas.iter();
     let members: Vec<Value> = members
@@ -40,7 +40,7 @@ pub(super) fn build(
         "members": members,
         "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),
-        "workers": image.map(|image| workers::table(image, suspects, hides_names)),
+        "workers": image.map(|image| workers::table(image, disconnected, hides_names)),
         "roles": image.map(|image| roles::table(image, hides_names)),
     })
 }

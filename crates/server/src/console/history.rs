@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::status_message::{leader_change, millis};
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// Ten minutes.
+/// Enough samples for ten minutes.
 const SAMPLES_MAX: usize = 300;
 const LEADER_CHANGES_MAX: usize = 32;
 
@@ -79,12 +79,12 @@ pub(super) struct Sample {
 pub(super) struct History {
     last: Option<Counters>,
     samples: VecDeque<(Instant, Sample)>,
-    /// By term.
+    /// Keyed by term.
     changes: BTreeMap<u64, v1::LeaderChange>,
 }
 
 impl History {
-    /// Adds the interval since the last call.
+    /// Adds a sample for the interval since the last call.
     pub(super) fn sample(&mut self, now: Counters) {
         if let Some(last) = self.last.take().filter(|last| last.at < now.at) {
             let per_s = |count: u64| count as f32 / (now.at - last.at).as_secs_f32();
@@ -119,8 +119,8 @@ impl History {
 
     /// Records a leader change that this replica, `me`, observed.
     pub(super) fn record_change(&mut self, mut change: LeaderChange, me: Option<NodeId>) {
-        // Only the new leader took part in every step. Steps that are out of order are left over from an
-        // earlier term.
+        // Keep the election's steps only on the new leader, which took part in all of them. Discard steps
+        // that are out of order, because they are left over from an earlier term.
         if Some(change.node) != me || !change.steps.is_sorted_by_key(|(step, _)| *step) {
             change.steps.clear();
         }

@@ -32,7 +32,6 @@ use report::Reporter;
 /// in flight.
 const REPORT_QUEUE: usize = 16;
 
-/// What the console reads.
 pub(crate) struct Sources {
     pub(crate) replica: Replica,
     pub(crate) routes: MeteredRoutes,
@@ -129,7 +128,7 @@ async fn record_leader_changes(reporter: &Reporter<'_>) {
 
 async fn respond_to_peers(reporter: &Reporter<'_>, mut requests: mpsc::Receiver<oneshot::Sender<Vec<u8>>>) {
     while let Some(respond) = requests.recv().await {
-        // The peer may have stopped waiting.
+        // Sending fails if the peer has stopped waiting.
         let _ = respond.send(reporter.report().encode_to_vec());
     }
 }
@@ -169,7 +168,7 @@ mod tests {
             documents,
         };
         let mut both = Box::pin(future::join(console.next_document(), console.next_document()));
-        assert!((&mut both).now_or_never().is_none(), "they wait");
+        assert!((&mut both).now_or_never().is_none(), "both viewers wait");
         assert!(console.wanted.notified().now_or_never().is_some());
         assert!(console.next_document().await.unwrap_err().contains("too many"));
 

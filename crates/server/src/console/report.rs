@@ -14,7 +14,7 @@ use crate::status_message;
 /// Replicas of different releases exchange this message: add fields, and never reuse a tag.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Report {
-    /// What `quorate status` gets from the replica.
+    /// The same status that `quorate status` receives.
     #[prost(message, required, tag = "1")]
     pub(super) status: v1::StatusResponse,
     /// Absent while the replica is ready.
@@ -33,7 +33,6 @@ pub(super) struct Report {
     pub(super) suspect_sessions: Vec<u64>,
 }
 
-/// Builds this replica's report.
 pub(super) struct Reporter<'a> {
     pub(super) replica: Replica,
     pub(super) has_session_stream: &'a HasSessionStream,

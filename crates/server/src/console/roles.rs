@@ -1,4 +1,4 @@
-//! The console's table of roles.
+//! The console's table of roles: named elections in which one of several candidate processes is the holder.
 
 use std::cmp::Reverse;
 

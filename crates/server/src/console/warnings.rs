@@ -126,7 +126,7 @@ fn leadership(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64) 
 fn unreachable(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberStatus, reason: &str) {
     let (name, address) = (replica.name(), &replica.member.peer_address);
     let mut action = format!("Start it, or check the network to {address}.");
-    // Both remedies need a leader.
+    // Rejoining and removing a member both need a leader.
     if collected.cluster.leader_with_majority().is_some() {
         action += &if replica.member.voter {
             " If its data is lost, start it with an empty directory, and it rejoins.".to_owned()
@@ -233,7 +233,7 @@ fn data(warnings: &mut Warnings, collected: &ClusterReports, alarms: &[KvAlarm])
 fn own_warnings(warnings: &mut Warnings, collected: &ClusterReports) {
     let mut texts: Vec<(&str, Vec<String>)> = Vec::new();
     for (replica, report) in reports(collected) {
-        // These are covered above.
+        // Skip the warnings that `unreachable`, `data` and `member` already produce.
         let is_new = |text: &&String| {
             !text.ends_with("cannot be reached")
                 && !text.starts_with("puts are rejected")

@@ -27,20 +27,20 @@ pub(super) fn listed_sessions(image: &Image) -> Vec<Session> {
     pages.flat_map(|page| page.items).collect()
 }
 
-/// `suspects` are the sessions without a stream to the leader, or `None` if no leader has reported.
-pub(super) fn table(image: &Image, suspects: Option<&[u64]>, hides_names: bool) -> Value {
+/// `disconnected` lists the sessions without a stream to the leader, or `None` if no leader has reported.
+pub(super) fn table(image: &Image, disconnected: Option<&[u64]>, hides_names: bool) -> Value {
     let mut names = BTreeMap::new();
     let mut rows = Vec::new();
     for session in listed_sessions(image) {
         let state = image.worker(session.worker_id());
         let loads = state.iter().flat_map(|state| &state.loads);
-        let holds = loads.map(|load| json!({ "kind": load.kind.to_string(), "count": load.count }));
+        let counts = loads.map(|load| json!({ "kind": load.kind.to_string(), "count": load.count }));
         let mut row = json!({
             "id": session.worker_id().0,
             "kind": session.worker.kind.to_string(),
-            "connected": suspects.map(|suspects| !suspects.contains(&session.id.0)),
+            "connected": disconnected.map(|disconnected| !disconnected.contains(&session.id.0)),
             "draining": state.as_ref().is_some_and(|state| state.draining),
-            "holds": holds.collect::<Vec<_>>(),
+            "holds": counts.collect::<Vec<_>>(),
         });
         if !hides_names {
             let (ids, has_more) = state.map(|state| collections(image, &state)).unwrap_or_default();

@@ -12,8 +12,8 @@ use hyper::body::Bytes;
 
 use crate::console::Console;
 
-/// Nothing is loaded from elsewhere or inline. Trusted Types make the browser reject any string that is
-/// inserted as HTML.
+/// The Content-Security-Policy. Nothing is loaded from elsewhere or inline. Trusted Types make the browser
+/// reject any string that is inserted as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
@@ -79,8 +79,8 @@ fn response(code: StatusCode, content_type: &'static str, body: Bytes) -> Respon
     (code, headers, body).into_response()
 }
 
-/// Closes the connection after this response. A browser would keep six connections idle, which the probes may
-/// need.
+/// Closes the connection after this response. Otherwise a browser would keep six idle connections, and use up
+/// the connection limit that it shares with health probes.
 fn closing(mut response: Response) -> Response {
     response
         .headers_mut()

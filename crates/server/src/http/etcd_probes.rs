@@ -98,7 +98,8 @@ fn alarms(replica: &Replica) -> Vec<&'static str> {
         .collect()
 }
 
-/// A local read fails only after a fault. A replica that waits for its cluster to form must not be restarted.
+/// The check for a serializable read. Only a fatal fault fails it, so that a replica that is waiting for its
+/// cluster to form is not restarted.
 fn no_fault(replica: &Replica) -> Result<(), String> {
     let fault = replica.fault().borrow().clone();
     fault.map_or(Ok(()), |fault| {

@@ -33,7 +33,6 @@ use crate::metrics::{self, Format, MeteredRoutes};
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// The routers of the two ports.
 pub(crate) struct Routers {
     pub(crate) client_port: Router,
     pub(crate) http_port: Router,
@@ -190,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_fault_ends_liveness() {
+    fn liveness_probe_fails_only_after_a_fault() {
         assert_eq!(liveness(None), (StatusCode::OK, "ok\n".to_owned()));
         let fault = Arc::new(Fault::Raft {
             why: "it broke".to_owned(),

@@ -40,14 +40,13 @@ pub(super) const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Unary calls that block until something happens.
+/// Unary calls that block until a lock, an election or a role changes hands.
 const BLOCKING: [&str; 3] = [
     "/v3lockpb.Lock/Lock",
     "/v3electionpb.Election/Campaign",
     "/quorate.v1.Roles/Wait",
 ];
 
-/// The totals of one method.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Totals {
     pub(super) started: u64,

@@ -30,7 +30,7 @@ const ALIASES: &[(Constructor, &str, &str, &[&str])] = &[
     (Family::gauge, "etcd_debugging_mvcc_compact_revision", "Same as quorate_kv_compacted_revision", &["quorate_kv_compacted_revision"]),
 ];
 
-/// `texts` hold Quorate's own metrics of this scrape, so that both names always show the same value.
+/// Copies the values from `texts`, Quorate's own metrics of this scrape, so that both names always agree.
 pub(super) fn families(texts: [&str; 2], status: &Status, version: &str, flushes: Histogram) -> Vec<Family> {
     let mut families = vec![
         Family::info(

@@ -28,26 +28,26 @@ pub(super) struct Family {
 }
 
 impl Family {
-    fn one(name: &'static str, help: &'static str, labels: Labels, value: Value) -> Self {
+    fn with_sample(name: &'static str, help: &'static str, labels: Labels, value: Value) -> Self {
         let samples = vec![(labels, value)];
         Self { name, help, samples }
     }
 
     pub(super) fn counter(name: &'static str, help: &'static str, value: f64) -> Self {
-        Self::one(name, help, Vec::new(), Value::Counter(value))
+        Self::with_sample(name, help, Vec::new(), Value::Counter(value))
     }
 
     pub(super) fn gauge(name: &'static str, help: &'static str, value: f64) -> Self {
-        Self::one(name, help, Vec::new(), Value::Gauge(value))
+        Self::with_sample(name, help, Vec::new(), Value::Gauge(value))
     }
 
     pub(super) fn histogram(name: &'static str, help: &'static str, value: Histogram) -> Self {
-        Self::one(name, help, Vec::new(), Value::Histogram(Box::new(value)))
+        Self::with_sample(name, help, Vec::new(), Value::Histogram(Box::new(value)))
     }
 
     /// A gauge that is always 1 and carries its information in a label.
     pub(super) fn info(name: &'static str, help: &'static str, label: &'static str, text: String) -> Self {
-        Self::one(name, help, vec![(label, text)], Value::Gauge(1.0))
+        Self::with_sample(name, help, vec![(label, text)], Value::Gauge(1.0))
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) fn text(families: Vec<Family>) -> String {
         registry.register_collector(Box::new(family));
     }
     let mut text = String::new();
-    // Writing to a string cannot fail.
+    // Ignore the result, because writing to a string cannot fail.
     let _ = encode_registry(&mut text, &registry);
     text
 }

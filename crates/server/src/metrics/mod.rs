@@ -32,7 +32,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     families.extend(process::families());
     let (first, last) = (family::text(families), replica.metrics_text());
     let aliases = family::text(etcd::families([&first, &last], &status, etcd_version, flushes));
-    // The replica's text ends with `# EOF`.
+    // The replica's text must come last, because it ends with `# EOF`.
     [first, aliases, last].concat()
 }
 

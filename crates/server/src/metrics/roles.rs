@@ -1,4 +1,4 @@
-//! Metrics of role elections. A role has series while it has candidates.
+//! Metrics of roles: named elections among candidate processes. A role has series while it has candidates.
 
 use quorate_machine::Image;
 

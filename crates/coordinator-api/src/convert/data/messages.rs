@@ -15,7 +15,7 @@ enums! {
 }
 
 messages! {
-    self;
+    self; // Names the converted value. Fields before a `;` are copied under the same name.
 
     Segment => v1::Segment {
         id, shard, state, rows, bytes, version, rows_max, rows_assigned, checkpoint, compacted_from;

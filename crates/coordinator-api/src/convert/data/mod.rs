@@ -1,4 +1,4 @@
-//! The `Data` service: segments and channels.
+//! Converts the requests and responses of the `Data` service, which manages segments and channels.
 
 mod messages;
 mod read;

@@ -12,7 +12,7 @@ use crate::convert::read::reads;
 use crate::convert::{Malformed, count, page};
 
 reads! {
-    self, image;
+    self, image; // Names the request and the read-only view of the state for the entries below.
 
     GetFlushStateRequest -> GetFlushStateResponse {
         check count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
@@ -66,7 +66,7 @@ reads! {
         let (collection, shard) = (CollectionId(self.collection_id), self.shard);
         let channel = image.channel(collection, shard)?.into_proto();
         let is_first_page = self.page.as_ref().is_none_or(|page| page.token.is_empty());
-        let open = if is_first_page {
+        let unflushed = if is_first_page {
             image.open_segments(collection, shard).map(Segment::into_proto).collect()
         } else {
             Vec::new()
@@ -78,7 +78,7 @@ reads! {
         };
         let list = |page: &_| image.list_segments(collection, &filter, page);
         let (flushed, next_token) = page::read(self.page.as_ref(), list)?;
-        respond { channel, open, flushed, next_token }
+        respond { channel, open: unflushed, flushed, next_token }
     }
 }
 

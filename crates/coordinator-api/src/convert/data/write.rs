@@ -1,4 +1,5 @@
-//! The writes of the `Data` service.
+//! The writes of the `Data` service. Each entry is `Request -> Response as command, reply => response
+//! fields`.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -17,7 +18,7 @@ use crate::convert::write::writes;
 use crate::convert::{Malformed, count, list, size};
 
 writes! {
-    self;
+    self; // Names the request for the entries below.
 
     AssignSegmentRequest -> AssignSegmentResponse as Command::from(DataCommand::AssignSegment {
         wanted: list("wanted", self.wanted, ASSIGNMENTS_PER_REQUEST_MAX, wanted_rows)?,

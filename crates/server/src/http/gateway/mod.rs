@@ -81,7 +81,7 @@ impl Gateway {
         if parts.method != Method::POST {
             return Err(Status::unimplemented("Method Not Allowed"));
         }
-        // Otherwise any web page could write to a cluster that its visitor can reach.
+        // Reject browser requests, or any web page could write to a cluster that its visitor can reach.
         if parts.headers.contains_key(ORIGIN) {
             return Err(Status::permission_denied(
                 "requests with an Origin header are not accepted",
@@ -123,7 +123,7 @@ fn grpc_request(parts: Parts, path: &'static str, body: Body) -> Request {
     *request.uri_mut() = Uri::from_static(path);
     *request.headers_mut() = metadata(&parts.headers);
     *request.extensions_mut() = parts.extensions;
-    // HTTP clients open and close connections at will, so the lease policy must not tie a lease to this one.
+    // HTTP clients close connections at will, so closing this connection must not expire a lease early.
     request.extensions_mut().remove::<Connection>();
     request
 }

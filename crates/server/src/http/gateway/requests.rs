@@ -75,15 +75,13 @@ impl Requests {
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, Status> {
-        // Not `Cancelled`: tonic takes that for the normal end of the requests, and a watch would outlive its
-        // client.
+        // Avoid `Cancelled`: tonic treats it as a normal end of stream, and a watch would outlive its client.
         let broken = |error| Status::aborted(format!("cannot read the request: {error}"));
         self.body.next().await.transpose().map_err(broken)
     }
 }
 
-/// Finds the end of a JSON object in one pass, however the text is split into chunks. The parser validates
-/// it.
+/// Finds the end of a JSON object in one pass, across any chunks. It does not validate the JSON.
 #[derive(Default)]
 struct Scanner {
     depth: usize,
@@ -163,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn objects_are_found_in_any_chunks() {
+    async fn objects_are_found_however_the_body_is_chunked() {
         let long = format!(r#"{{"name":"{}"}}"#, "x".repeat(64));
         let cases = [
             (" \n", Ok(vec![])),

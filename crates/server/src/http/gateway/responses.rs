@@ -60,7 +60,7 @@ impl Responses {
     /// The only response of a unary call.
     pub(super) async fn unary(mut self) -> Result<Bytes, Status> {
         let json = self.next(["", ""]).await?;
-        // The status follows the message.
+        // Read on to the trailers, so that an error status after the message is reported.
         self.fill(1).await?;
         json.ok_or_else(|| Status::internal("the call returned no response"))
     }
@@ -70,7 +70,7 @@ impl Responses {
         self.next(["{\"result\":", "}\n"]).await
     }
 
-    /// The next message as JSON, between the two texts of `around`.
+    /// The next message as JSON, between the prefix and the suffix in `around`.
     async fn next(&mut self, around: [&'static str; 2]) -> Result<Option<Bytes>, Status> {
         if !self.fill(FRAME_HEADER_BYTES).await? {
             return Ok(None);
