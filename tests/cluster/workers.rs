@@ -15,14 +15,12 @@ use crate::worker_process::{Worker, between, now_ns};
 /// A session TTL that outlasts every wait here, so that only a broken stream can end a session.
 const LONG_TTL: [&str; 2] = ["--ttl-ms", "600000"];
 
-/// Starts a fast data node.
-fn data_node(cluster: &TestCluster, name: &str, more: &[&str]) -> Worker {
+fn data_node(cluster: &TestCluster, name: &str, extra_flags: &[&str]) -> Worker {
     let identity = ["--kind", "data", "--name", name];
     let speed = ["--speed", "100", "--drain-ms", "100"];
-    Worker::start(cluster, &[&identity, &speed, more].concat())
+    Worker::start(cluster, &[&identity, &speed, extra_flags].concat())
 }
 
-/// Creates `count` collections with two shards each.
 async fn create_collections(cluster: &TestCluster, count: usize) {
     let client = cluster.client().unwrap();
     for number in 0..count {
@@ -49,7 +47,7 @@ async fn takeover(cluster: &TestCluster) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one() {
+async fn a_killed_workers_channels_move_sooner_without_a_grace_period() {
     let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("3000")).await;
     let waited = takeover(&cluster).await;
     drop(cluster);
@@ -57,7 +55,7 @@ async fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one(
     let at_once = takeover(&cluster).await;
     assert!(
         at_once < waited,
-        "{at_once:?} without a grace, {waited:?} with one of three seconds"
+        "{at_once:?} without a grace period, {waited:?} with a grace period of 3 s"
     );
 }
 
@@ -73,7 +71,7 @@ async fn wait_until_watched(client: &Client) -> Vec<v1::Channel> {
     channels
 }
 
-/// As in a rolling restart.
+/// This is what happens to each worker in a rolling restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_that_restarts_within_the_grace_period_keeps_its_assignments() {
     // With this grace period, the worker returns in time even on a slow machine.
@@ -222,7 +220,8 @@ async fn briefly_paused_worker_keeps_its_assignments() {
     let client = cluster.client().unwrap();
     create_collection(&client, "later", 2).await;
     client.close().await;
-    // The worker still has its assignments: `next` fails if one is taken twice, and a fenced worker exits.
+    // The worker still has its assignments: `Worker::next` panics if one is assigned twice, and a fenced
+    // worker would have exited.
     slow.wait_until_holding(6).await;
 }
 
@@ -235,7 +234,7 @@ async fn leader_change_moves_no_assignment() {
     let leader = cluster.leader().await;
     kill(leader).await;
     cluster.ready(LONG).await.unwrap();
-    // Make the new leader send an update. `next` fails if an assignment is taken twice.
+    // Make the new leader send an update. `Worker::next` panics if a channel is assigned twice.
     let client = cluster.client().unwrap();
     let drop = v1::DropCollectionRequest {
         name: "c0".to_owned(),

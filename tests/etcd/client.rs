@@ -9,7 +9,6 @@ use quorate_testkit::etcd_client::{Scenario, run_scenario};
 use crate::response::{Line, Response, difference};
 use crate::servers::Servers;
 
-/// The scenarios, with the names of their tests.
 pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("client_kv", Scenario::Kv),
     ("client_lease", Scenario::Lease),

@@ -38,7 +38,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Starts the servers. `etcdctl` is the directory of the etcdctl to use.
+    /// Starts the servers. `area` names the script. `programs` and `etcdctl` are directories of binaries.
     pub(crate) async fn start(
         area: &str,
         programs: &Path,
@@ -86,10 +86,10 @@ impl Comparison {
             .or_else(|| etcd.get("body.header.revision"))
             .and_then(|revision| revision.parse().ok());
         self.revision = self.revision.max(revision.unwrap_or_default());
-        if let Some(wrong) = ["missing", "script"].iter().find_map(|path| etcd.get(path)) {
+        if let Some(error) = ["missing", "script"].iter().find_map(|path| etcd.get(path)) {
             self.record_difference(
                 step,
-                &format!("the script fails even against etcd ({wrong})"),
+                &format!("the script fails even against etcd ({error})"),
                 &[],
             );
         }
@@ -120,7 +120,7 @@ impl Comparison {
         self.differences.push(text);
     }
 
-    /// Compares all keys, at the current revision and at past ones.
+    /// Compares all keys at the current and past revisions. The step prefix `every` calls every replica.
     async fn compare_all(&mut self) -> Result<(), String> {
         let all = r#"every Range key: "\0" range_end: "\0""#;
         self.perform(&script::parse_step(all)?).await;

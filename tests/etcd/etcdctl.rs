@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::response::{Line, Response, json};
 
-/// A timeout that only a hanging call reaches.
+/// A timeout that expires only if a call hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// etcdctl against one server.

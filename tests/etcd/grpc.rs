@@ -1,7 +1,7 @@
 //! A raw gRPC client that sends exactly the given message and reports every field of the response.
 //!
-//! It never retries. A stream's responses are split into items, in order for each watch, however the server
-//! grouped them. The module `etcdctl` covers etcd's own client.
+//! It never retries. A stream's responses are split into `Item`s (single events), in order for each watch,
+//! however the server grouped them. The module `etcdctl` covers etcd's own client.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tonic::{Request, Status, Streaming};
 use crate::message::{self, Dynamic};
 use crate::response::{Line, Response};
 
-/// A timeout that only a hanging call reaches.
+/// A timeout that expires only if a call hangs.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for the next message of a stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -98,7 +98,6 @@ impl GrpcClient {
     }
 }
 
-/// Creates a request with an optional auth token.
 fn with_token<T>(message: T, token: Option<&str>) -> Result<Request<T>, Status> {
     let mut request = Request::new(message);
     if let Some(token) = token {
@@ -129,7 +128,6 @@ fn status_lines(path: &str, status: &Status) -> Vec<Line> {
     ]
 }
 
-/// An open stream.
 pub(crate) struct Stream {
     method: MethodDescriptor,
     /// `None` if the method takes a single request message.
@@ -148,7 +146,6 @@ struct Item {
 }
 
 impl Stream {
-    /// Sends another message.
     pub(crate) async fn send(&self, text: &str) -> Response {
         let request = match message::parse(self.method.input(), text) {
             Ok(request) => request,
@@ -217,13 +214,13 @@ impl Stream {
             let lines = message::lines("", message);
             return self.received.push_back(Item { watch, lines });
         }
-        let covered = message::number(message, &["header", "revision"]).unwrap_or_default();
+        let header_revision = message::number(message, &["header", "revision"]).unwrap_or_default();
         for (index, event) in events.iter().filter_map(|event| event.as_message()).enumerate() {
             let revision = message::number(event, &["kv", "mod_revision"]).unwrap_or_default();
             let mut lines = message::lines("event", event);
             lines.insert(0, Line::new("watch_id", watch.to_string()));
-            if covered < revision {
-                lines.push(Line::new("head", format!("is at {covered}")));
+            if header_revision < revision {
+                lines.push(Line::new("head", format!("is at {header_revision}")));
             }
             if index == 0 && self.last == Some((watch, revision)) {
                 lines.push(Line::new(

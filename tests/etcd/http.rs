@@ -19,7 +19,7 @@ pub(crate) struct Request {
     pub(crate) method: &'static str,
     pub(crate) path: String,
     pub(crate) body: String,
-    /// For a stream that does not end by itself.
+    /// The maximum number of body lines to read, for a stream that does not end by itself.
     pub(crate) lines_max: usize,
 }
 
@@ -60,8 +60,8 @@ async fn exchange(address: &str, request: &Request, token: Option<&str>) -> io::
     Ok(lines)
 }
 
-/// Quorate's errors have the shape of etcd's own 3.5 builds. Debian builds etcd with a newer gateway library,
-/// whose errors have only `code` and `message`.
+/// Removes the error fields that depend on the build. Quorate's errors have the shape of etcd's own 3.5
+/// builds. Debian builds etcd with a newer gateway library, whose errors have only `code` and `message`.
 fn without_redundant_error_fields(mut value: Value) -> Value {
     let Some(object) = value.as_object_mut() else {
         return value;

@@ -1,7 +1,7 @@
 //! Intentional differences from etcd, which the file `differences` lists with their reasons.
 //!
-//! An entry matches only its own area, operation and exact lines. An entry whose operation no longer differs,
-//! or is in no script, fails the test of its area.
+//! An entry matches only its own area (the name of a script), operation and exact lines. An entry whose
+//! operation no longer differs, or is in no script, fails the test of its area.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,6 @@ impl Entry {
     }
 }
 
-/// Parses all intentional differences.
 pub(crate) fn all() -> Result<Vec<Entry>, String> {
     let mut all: Vec<Entry> = Vec::new();
     let mut reasons = 0;
@@ -47,7 +46,7 @@ pub(crate) fn all() -> Result<Vec<Entry>, String> {
                 .split_once("] ")
                 .ok_or_else(|| invalid("no area and operation"))?;
             if reasons != all.len() {
-                return Err(invalid("the entry before has no reason"));
+                return Err(invalid("the previous entry has no reason"));
             }
             all.push(Entry {
                 area: area.to_owned(),

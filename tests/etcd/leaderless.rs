@@ -1,4 +1,4 @@
-//! etcd's Go client at replicas that have no leader.
+//! Tests how etcd's Go client behaves when it is connected to replicas that have no leader.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -17,7 +17,6 @@ use crate::servers::{LONG, plan, start_quorate};
 /// Longer than a replica takes to report that it has lost the leader.
 const OUTAGE: Duration = Duration::from_secs(5);
 
-/// etcdctl with long timeouts.
 struct GoClient<'a> {
     programs: &'a Path,
     endpoints: String,
@@ -152,8 +151,8 @@ pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(
     Ok(())
 }
 
-/// The client has a login, which it renews for each new stream, and its idle watch is older than the last
-/// compaction.
+/// The client logs in again for each new
+/// stream, and its idle watch is older than the last compaction.
 pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<(), String> {
     let (cluster, _directory) = cluster(3).await?;
     let mut etcdctl = GoClient {
@@ -169,8 +168,8 @@ pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<
     let lease = granted.split(' ').nth(1).unwrap();
     let mut keepalive = etcdctl.start(&format!("lease keep-alive {lease}"));
     keepalive.wait_for_line("keepalived").await;
-    // `etcdctl watch` asks for a leader, and so ends without one, as it does with etcd. A mirror's watch does
-    // not.
+    // `etcdctl watch` requires a leader and ends when there is none, as with etcd. So test with
+    // `make-mirror`, whose watch does not.
     let (copy, _other_directory) = self::cluster(1).await?;
     let at_copy = GoClient {
         programs,

@@ -1,6 +1,6 @@
 //! Differential tests: the same calls go to a real etcd and to Quorate, and the responses are compared.
 //!
-//! Each area starts one etcd node and three Quorate replicas, and runs a script (see `script`) against both:
+//! Each area of the API has a script (see `script`), which runs against one etcd node and three replicas:
 //! with etcdctl 3.4 and 3.5, over HTTP, and with a client that can set every field of every message.
 //! Responses are compared field by field, and errors by code and message. Ids, terms and the like are masked
 //! (see `response`). The file `differences` lists the intentional differences. The `proxy_*` tests run each
@@ -55,8 +55,7 @@ use servers::Route;
 const PROGRAMS: &str = "QUORATE_ETCD_BIN";
 /// If this variable is `1`, a test that cannot run fails.
 const REQUIRED: &str = "QUORATE_REQUIRE_ETCD";
-/// The reason for skipping the `etcd-client` tests.
-const UNBUILT: &str = "built without `--features quorate-testkit/etcd-client`, which needs protoc";
+const NO_ETCD_CLIENT: &str = "built without `--features quorate-testkit/etcd-client`, which needs protoc";
 /// The variable with the seed for random transactions. By default, one fixed and one random seed run.
 const SEED: &str = "QUORATE_SEED";
 
@@ -84,7 +83,7 @@ fn main() -> ExitCode {
             run_script(area, programs, &old_etcdctl(programs)?, Route::Direct).await
         }));
     }
-    let unbuilt = || (!IS_BUILT).then(|| UNBUILT.to_owned());
+    let unbuilt = || (!IS_BUILT).then(|| NO_ETCD_CLIENT.to_owned());
     for &(name, scenario) in SCENARIOS {
         let test = async move |programs: &Path| Box::pin(client::run(scenario, programs)).await;
         trials.push(trial(name, unbuilt(), test));
@@ -134,7 +133,7 @@ fn trial(
         let runtime = runtime.worker_threads(2).enable_all().build()?;
         Ok(runtime.block_on(Box::pin(test(&programs()?)))?)
     };
-    // With --include-ignored it runs as far as it can.
+    // With --include-ignored, an ignored test runs until it needs the missing prerequisite.
     Trial::test(name, run).with_ignored_flag(missing.is_some())
 }
 

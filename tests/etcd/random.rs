@@ -14,20 +14,17 @@ use crate::comparison::Comparison;
 use crate::script::parse_step;
 use crate::servers::Route;
 
-/// The number of calls in a run.
 const CALLS: usize = 600;
 /// Adjacent keys, and some extreme ones. There are only six, because etcd's sort is unstable for more than
 /// six equal elements.
 const KEYS: &[&str] = &["a", "a\\000", "ab", "b", "\\377", "\\377\\377"];
-/// The maximum nesting depth of transactions.
 const DEPTH_MAX: usize = 3;
 
-/// Runs one seed.
 pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
     let mut comparison = Comparison::start("random", programs, programs, Route::Direct).await?;
     let mut generator = Generator {
         rng: StdRng::seed_from_u64(seed),
-        risk: Risk::All,
+        error_class: ErrorClass::All,
         revision: 1,
         compacted: 0,
         values: 0,
@@ -51,7 +48,7 @@ pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
 /// The kind of rejection that a call may provoke. A transaction has only one kind, because when several
 /// apply, etcd and Quorate may report different ones (see the file `differences`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Risk {
+enum ErrorClass {
     All,
     /// Missing keys. etcd crashes on a put that reuses a value which the same transaction has deleted. It
     /// rejects most such transactions, but not after an open-ended range deletion.
@@ -65,7 +62,7 @@ enum Risk {
 struct Generator {
     rng: StdRng,
     /// The kind of rejection that the current call may provoke.
-    risk: Risk,
+    error_class: ErrorClass,
     /// The latest revision that etcd has reported.
     revision: i64,
     /// The latest compaction revision.
@@ -80,17 +77,17 @@ impl Generator {
         self.rng.random_range(0..100) < percent
     }
 
-    fn pick<'a>(&mut self, of: &[&'a str]) -> &'a str {
-        of[self.rng.random_range(0..of.len())]
+    fn pick<'a>(&mut self, choices: &[&'a str]) -> &'a str {
+        choices[self.rng.random_range(0..choices.len())]
     }
 
     /// Returns whether the current call may provoke this kind of rejection.
-    fn may(&self, risk: Risk) -> bool {
-        self.risk == risk || self.risk == Risk::All
+    fn may_provoke(&self, error_class: ErrorClass) -> bool {
+        self.error_class == error_class || self.error_class == ErrorClass::All
     }
 
     fn call(&mut self) -> String {
-        self.risk = Risk::All;
+        self.error_class = ErrorClass::All;
         match self.rng.random_range(0..100) {
             0..25 => format!("Put {}", self.put()),
             25..45 => {
@@ -104,7 +101,7 @@ impl Generator {
             }
             45..55 => format!("DeleteRange {}", self.delete()),
             55..97 => {
-                self.risk = [Risk::Keys, Risk::Leases, Risk::Revisions][self.rng.random_range(0..3)];
+                self.error_class = [ErrorClass::Keys, ErrorClass::Leases, ErrorClass::Revisions][self.rng.random_range(0..3)];
                 format!("Txn {}", self.txn(DEPTH_MAX))
             }
             _ => {
@@ -145,7 +142,7 @@ impl Generator {
         if !self.chance(25) {
             return String::new();
         }
-        let revision = if self.may(Risk::Revisions) {
+        let revision = if self.may_provoke(ErrorClass::Revisions) {
             self.some_revision()
         } else {
             self.rng.random_range(self.compacted.max(1)..=self.revision)
@@ -189,20 +186,20 @@ impl Generator {
 
     fn put(&mut self) -> String {
         let mut text = self.key();
-        let ignores_value = self.may(Risk::Keys) && self.chance(15);
+        let ignores_value = self.may_provoke(ErrorClass::Keys) && self.chance(15);
         if !ignores_value || self.chance(10) {
             text += &format!(" value: \"{}\"", self.value());
         }
         if ignores_value {
             text += " ignore_value: true";
         }
-        if self.may(Risk::Keys) && self.chance(15) {
+        if self.may_provoke(ErrorClass::Keys) && self.chance(15) {
             text += " ignore_lease: true";
         }
         if self.chance(40) {
             text += " prev_kv: true";
         }
-        if self.may(Risk::Leases) && self.chance(4) {
+        if self.may_provoke(ErrorClass::Leases) && self.chance(4) {
             text += " lease: 404";
         }
         text
@@ -210,8 +207,8 @@ impl Generator {
 
     fn delete(&mut self) -> String {
         let keys = self.keys();
-        let mut text = match self.risk {
-            Risk::Keys if keys.ends_with("\\000\"") => self.key(),
+        let mut text = match self.error_class {
+            ErrorClass::Keys if keys.ends_with("\\000\"") => self.key(),
             _ => keys,
         };
         if self.chance(40) {

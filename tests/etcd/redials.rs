@@ -1,5 +1,5 @@
-//! What the lease policy does to a live Go client whose connection breaks, with the grace period of the
-//! Milvus guide.
+//! Tests early lease revocation (`--lease-orphan-grace`, which revokes a lease soon after its keepalive
+//! connection breaks) on a live Go client. The grace period is the one from the Milvus guide.
 //!
 //! The client survives one failed redial. If it stays away for longer, its lease is revoked and it keeps
 //! running unaware: until its next renewal if it can reconnect, and for a whole TTL after its last renewal if
@@ -29,7 +29,7 @@ struct Holder {
     lease: i64,
     proxy: Proxy,
     process: LeaseHolder,
-    /// Just before the first renewal.
+    /// The time just before the first renewal.
     started: Instant,
 }
 
@@ -70,7 +70,7 @@ impl Holder {
     }
 
     /// Waits until etcdctl finds that its lease has ended. Returns the time since the first renewal.
-    async fn notices(&mut self) -> Duration {
+    async fn time_until_exit(&mut self) -> Duration {
         until("etcdctl exits", async || !self.process.is_running()).await;
         self.started.elapsed()
     }
@@ -96,14 +96,14 @@ async fn survives_one_failed_redial(mut holder: Holder) {
 async fn notices_at_its_next_renewal(mut holder: Holder) {
     holder.lose_lease().await;
     holder.proxy.refuse(0);
-    let after = holder.notices().await;
+    let after = holder.time_until_exit().await;
     println!("a holder that reconnected noticed {after:?} after its last renewal");
     assert!((TTL / 3..TTL * 2 / 3).contains(&after), "{after:?}");
 }
 
 async fn notices_after_a_ttl(mut holder: Holder) {
     holder.lose_lease().await;
-    let after = holder.notices().await;
+    let after = holder.time_until_exit().await;
     println!("a holder that could not reconnect noticed {after:?} after its last renewal");
     assert!((TTL..TTL * 4 / 3).contains(&after), "{after:?}");
 }

@@ -1,5 +1,6 @@
-//! The lease policy must not revoke the leases of live clients whose connections are reset. This is tested
-//! with etcd's Go client and with the `etcd-client` crate.
+//! Quorate revokes a lease early (as an orphan) if its keepalive connection stays closed for a grace period.
+//! This policy must spare live clients whose connections are reset. That is tested with etcd's Go client and
+//! with the `etcd-client` crate.
 //!
 //! Each holder keeps one lease alive through its own proxy, which poses as a separate host. The proxies reset
 //! their connections in turn, a hundred times in all, and no lease may be lost. Then one holder is killed,
@@ -27,11 +28,10 @@ const ROUNDS: usize = 10;
 /// Long enough for a client to reconnect and renew its lease (etcd's clients do so after a third of the TTL),
 /// and for the lease to be bound to the new connection.
 const ROUND: Duration = Duration::from_secs(5);
-/// The requested TTL, and the TTL that the policy grants.
+/// Holders request this TTL, and `--lease-ttl-max-s` caps it at `TTL_S`.
 const REQUESTED_TTL_S: i64 = 60;
 const TTL_S: u64 = 10;
 
-/// The client library that the holders use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Language {
     /// etcd's Go client, through etcdctl.

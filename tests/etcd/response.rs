@@ -97,7 +97,6 @@ impl Response {
         Self(lines)
     }
 
-    /// A response of one line.
     pub(crate) fn single(path: &str, value: impl Into<String>) -> Self {
         Self(vec![Line::new(path, value)])
     }
@@ -190,7 +189,7 @@ fn mask_remaining_ttl(lines: &mut [Line]) {
     }
 }
 
-/// etcd returns a lease's keys in no particular order.
+/// Sorts a lease's keys, because etcd returns them in no particular order.
 fn sort_lease_keys(lines: &mut [Line]) {
     let mut keys: Vec<&mut Line> = lines
         .iter_mut()
@@ -203,7 +202,7 @@ fn sort_lease_keys(lines: &mut [Line]) {
     }
 }
 
-/// etcd orders members by their random ids, so an unstarted one, which has no name, can be anywhere in the
+/// Moves unstarted (unnamed) members to the end, because etcd's random ids put them anywhere in the
 /// list.
 fn unstarted_members_last(lines: &mut [Line]) {
     let entry = |line: &Line| entry_of(&line.path, "members[");
@@ -244,18 +243,18 @@ fn collapse_repeats(lines: Vec<Line>, list: &str) -> Vec<Line> {
             kept.push(line);
             continue;
         };
-        let mut whole = vec![line];
+        let mut entry_lines = vec![line];
         while let Some(next) = rest.next_if(|next| entry_of(&next.path, list) == Some(entry.clone())) {
-            whole.push(next);
+            entry_lines.push(next);
         }
-        let content: Vec<_> = whole
+        let content: Vec<_> = entry_lines
             .iter()
             .map(|line| (line.path[entry.len()..].to_owned(), line.value.clone()))
             .collect();
         let open = entry.rfind('[').unwrap_or_default();
         let before = entry[..open].to_owned();
         if last.as_ref() != Some(&(before.clone(), content.clone())) {
-            kept.extend(whole);
+            kept.extend(entry_lines);
         }
         last = Some((before, content));
     }

@@ -18,14 +18,14 @@
 //! end c                               waits for its response
 //! drop c                              cancels it instead
 //! open w Watch create_request {...}   opens a stream and sends the first message
-//! send w cancel_request {...}         sends another
+//! send w cancel_request {...}         sends another message on the stream
 //! take w 3                            waits for three items: events, or responses without events
 //! close w                             closes the stream; items that were not taken are compared too
 //! ctl get a -w json                   etcdctl; lines that begin with `|` are its standard input
 //! follow 6 watch a --rev=1            etcdctl until it has printed six lines
 //! get /health                         an HTTP request
-//! post /v3/kv/put {"key": "YQ=="}     one with a body
-//! lines 2 /v3/watch {...}             the same, until two lines have come
+//! post /v3/kv/put {"key": "YQ=="}     an HTTP POST with a body
+//! lines 2 /v3/watch {...}             an HTTP POST that reads only two lines of the response
 //! $times(129)[key: "k#"]              repeats a text, with the repetition's number for `#`
 //! ```
 
@@ -58,15 +58,13 @@ pub(crate) const AREAS: &[&str] = &[
     "gateway",
 ];
 
-/// One operation.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
     /// The step's text, joined into one line.
     pub(crate) text: String,
-    /// The line number in the script.
     pub(crate) line: usize,
     pub(crate) action: Action,
-    /// The name of the token that is sent with it.
+    /// The name of the token that is sent with the step.
     pub(crate) token: Option<String>,
 }
 

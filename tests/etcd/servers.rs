@@ -17,7 +17,7 @@ use crate::grpc::GrpcClient;
 use crate::message;
 use crate::proxy::Proxy;
 
-/// A timeout that only a hanging test reaches.
+/// A timeout that expires only if a test hangs.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 /// The interval between polls of a server that is not ready yet.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,7 +27,6 @@ const ATTEMPTS: usize = 3;
 /// If this variable is `1`, a second etcd replaces Quorate. A script that fails then is faulty.
 const TWICE: &str = "QUORATE_ETCD_TWICE";
 
-/// Whether etcd is compared with itself.
 pub(crate) fn compares_etcd_with_itself() -> bool {
     std::env::var_os(TWICE).is_some_and(|value| value == "1")
 }
@@ -39,7 +38,6 @@ pub(crate) enum Route {
     Proxy,
 }
 
-/// The running servers.
 pub(crate) struct Servers {
     proxy: Option<Proxy>,
     etcd: Etcd,
@@ -47,6 +45,7 @@ pub(crate) struct Servers {
     _directory: TempDir,
 }
 
+/// The system that is compared with etcd.
 enum Other {
     Quorate(Cluster),
     Etcd(Etcd),
@@ -97,7 +96,7 @@ impl Servers {
     }
 }
 
-/// The plan for three replicas of the binary under test.
+/// The launch configuration for three replicas of the binary under test.
 pub(crate) fn plan(directory: &Path) -> Plan {
     Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory)
 }

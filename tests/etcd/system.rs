@@ -20,9 +20,8 @@ use crate::message;
 use crate::response::Response;
 use crate::script::{Action, Call, CallMode, Step, expand, parse_call};
 
-/// How long to wait for a key to disappear or appear. Even the shortest lease lasts seconds.
+/// How long to wait for a key to disappear or appear, for example when a lease expires.
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct System {
@@ -33,6 +32,7 @@ pub(crate) struct System {
     endpoint: usize,
     streams: BTreeMap<String, Stream>,
     calls: BTreeMap<String, JoinHandle<Result<DynamicMessage, Status>>>,
+    /// The lease and member ids that the script's `let` steps saved, by variable name.
     names: BTreeMap<String, i128>,
     tokens: BTreeMap<String, String>,
     /// The auth token of the current step.
@@ -165,7 +165,7 @@ impl System {
         let range = parse_call(r#"Range key: "none" count_only: true"#)?;
         for at in 0..self.clients.len() {
             let read = self.call_at(at, &range).await?;
-            // A denied read was also checked against the current state.
+            // A read that authentication denies has also brought the replica up to date.
             let is_denied = |status: &Status| {
                 let codes = [
                     Code::PermissionDenied,

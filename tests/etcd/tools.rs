@@ -42,7 +42,7 @@ async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(),
     }
 }
 
-/// Waits until both have the same keys and values.
+/// Waits until the source and the copy have the same keys and values.
 async fn wait_until_equal(source: &Etcdctl, copy: &Etcdctl) -> Result<(), String> {
     const ALL: &str = "get --from-key !";
     let want = call(source, ALL).await?.print();

@@ -27,7 +27,7 @@ pub(crate) const ON_DEVICES: &[Test] = &[(
     killed_while_its_disk_hangs,
 )];
 
-/// Fills the disk of the host that `choose` returns. The cluster must continue without it, and later with it.
+/// Fills the disk of the host that `choose` returns. Its replica must stop, and later rejoin.
 fn full_disk(choose: impl Fn(&TestGroup, usize) -> usize + Sync) {
     let disks = [(); 3].map(|()| Tmpfs::new(64).unwrap());
     let plan = (0..3).fold(plan(), |plan, host| {
@@ -81,7 +81,7 @@ fn full_disk_of_the_leader() {
 
 fn killed_while_its_disk_hangs() {
     let devices = [(); 3].map(|()| Device::new(64).unwrap());
-    // Timeouts so long that the leader does not notice its stalled log before it is killed.
+    // This profile's timeouts are so long that the leader is killed before it notices its stalled log.
     let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test")).argument("--profile=region");
     let plan = (0..3).fold(plan, |plan, host| {
         plan.data_dir(host, devices[host].path().join("data"))
@@ -105,7 +105,8 @@ fn killed_while_its_disk_hangs() {
         process.kill_without_waiting().unwrap();
         let new = group.replaced(old, &group.others(&[old])).await;
         let change = group.status(new, LONG).await.unwrap().last_leader_change;
-        // The blocked thread keeps the sockets open, so only the failure detector can notice.
+        // The blocked thread keeps the sockets open, so only the failure detector can notice. The phase
+        // "witnessed" means that a majority confirmed the suspicion.
         let change = change.unwrap();
         assert_eq!(change.reason(), v1::LeaderChangeReason::Timeout);
         assert!(change.phases.iter().any(|phase| phase.name == "witnessed"));
@@ -120,7 +121,7 @@ fn killed_while_its_disk_hangs() {
     });
 }
 
-/// Returns whether a thread of the process is in uninterruptible sleep.
+/// Returns whether a thread of the process is in uninterruptible sleep (state `D`).
 fn waits_for_a_disk(pid: u32) -> bool {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     tasks.flatten().any(|task| {

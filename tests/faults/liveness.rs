@@ -1,5 +1,6 @@
-//! Liveness links that give false evidence or fall silent while the leader is alive. The leader must not
-//! change, and the cluster must keep serving.
+//! Tests faults of liveness links, the dedicated connections over which replicas detect each other's crashes.
+//! If a link is refused (which looks like a crash) or falls silent while the leader is alive, the leader must
+//! not change, and the cluster must keep serving.
 
 use std::time::Duration;
 
@@ -33,13 +34,13 @@ pub(crate) const TESTS: &[Test] = &[
 fn assert_leader_survives(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
     on_stable_group(async |group, stable| {
         let leader = group.leader().await;
-        let rest = group.others(&[leader]);
+        let followers = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
         let leader_term = group.leader_term(leader).await;
-        group.network().apply(&rules(leader, &rest)).unwrap();
+        group.network().apply(&rules(leader, &followers)).unwrap();
         for follower in unlinked {
-            wait_until_unlinked(group, rest[*follower], leader).await;
+            wait_until_unlinked(group, followers[*follower], leader).await;
         }
         load.progress(300, LONG).await.unwrap();
         // There is no event to wait for, so wait for many election timeouts of this profile.
@@ -47,7 +48,7 @@ fn assert_leader_survives(unlinked: &[usize], rules: impl Fn(usize, &[usize]) ->
         load.progress(100, LONG).await.unwrap();
         group.expect_leader_term(stable, leader_term).await;
         group.network().heal().unwrap();
-        for follower in &rest {
+        for follower in &followers {
             wait_until_linked(group, *follower, leader).await;
         }
         group.check_load(load).await;
@@ -83,14 +84,14 @@ fn refuse(one: usize, other: usize) -> Rule {
 
 fn one_false_report() {
     // Break both directions, so that no liveness link shows this follower that the leader is alive.
-    assert_leader_survives(&[0], |leader, rest| {
-        vec![refuse(rest[0], leader), refuse(leader, rest[0])]
+    assert_leader_survives(&[0], |leader, followers| {
+        vec![refuse(followers[0], leader), refuse(leader, followers[0])]
     });
 }
 
 fn silent_links() {
-    assert_leader_survives(&[0, 1], |leader, rest| {
-        let hosts = [leader, rest[0], rest[1]];
+    assert_leader_survives(&[0, 1], |leader, followers| {
+        let hosts = [leader, followers[0], followers[1]];
         let pairs = hosts
             .iter()
             .flat_map(|one| hosts.iter().map(move |other| (*one, *other)));
@@ -103,40 +104,40 @@ fn silent_links() {
 }
 
 fn refused_port() {
-    assert_leader_survives(&[0, 1], |leader, rest| {
-        rest.iter().map(|follower| refuse(*follower, leader)).collect()
+    assert_leader_survives(&[0, 1], |leader, followers| {
+        followers.iter().map(|follower| refuse(*follower, leader)).collect()
     });
 }
 
 fn refused_links() {
-    assert_leader_survives(&[0, 1], |leader, rest| {
-        rest.iter()
+    assert_leader_survives(&[0, 1], |leader, followers| {
+        followers.iter()
             .flat_map(|follower| [refuse(*follower, leader), refuse(leader, *follower)])
             .collect()
     });
 }
 
-/// The control case: if one follower lacks evidence, the cluster still replaces a dead leader, at the latest
-/// after an election timeout.
+/// The control case: if one follower's link cannot show the crash, the cluster still replaces a dead leader,
+/// at the latest after an election timeout.
 fn dead_behind_a_silent_link() {
     on_group(plan(), async |group| {
         let leader = group.leader().await;
-        let rest = group.others(&[leader]);
+        let followers = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
         let (from, to) = (Ports::From(LIVENESS_PORT), Ports::To(LIVENESS_PORT));
-        let (lost, kept) = (Host(rest[0]), Host(leader));
+        let (follower, old) = (Host(followers[0]), Host(leader));
         let rules = [
-            (lost, kept, to),
-            (kept, lost, from),
-            (kept, lost, to),
-            (lost, kept, from),
+            (follower, old, to),
+            (old, follower, from),
+            (old, follower, to),
+            (follower, old, from),
         ];
         let rules = rules.map(|(one, other, ports)| Rule::lose(one, other, ports));
         group.network().apply(&rules).unwrap();
-        wait_until_unlinked(group, rest[0], leader).await;
+        wait_until_unlinked(group, followers[0], leader).await;
         group.processes()[leader].kill().unwrap();
-        group.replaced(leader, &rest).await;
+        group.replaced(leader, &followers).await;
         load.progress(200, LONG).await.unwrap();
         group.network().heal().unwrap();
         group.processes()[leader].start().unwrap();

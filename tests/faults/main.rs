@@ -1,7 +1,7 @@
 //! Network and disk faults on clusters of real processes. The tests need root for namespaces, packet filters
 //! and mounts.
 //!
-//! Without it, every test is ignored and the reason is printed. `QUORATE_REQUIRE_PRIVILEGED=1` makes them
+//! Without root, every test is ignored and the reason is printed. `QUORATE_REQUIRE_PRIVILEGED=1` makes them
 //! fail instead. Tests that need no privileges are in `tests/cluster`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -19,7 +19,6 @@ use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// A test's name and function.
 type Test = (&'static str, fn());
 
 fn main() -> ExitCode {
@@ -40,7 +39,7 @@ fn main() -> ExitCode {
     let mut trials = trials(&in_networks, "root, `ip`, `iptables` and `nsenter`", no_network);
     trials.extend(self::trials(
         disk::ON_DEVICES,
-        "the same, and ext4 on loop devices",
+        "root, network namespaces, and ext4 on loop devices",
         no_devices,
     ));
     libtest_mimic::run(&arguments, trials).exit_code()

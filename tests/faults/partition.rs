@@ -18,7 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ),
     ("a_leader_in_the_minority_of_five", leader_in_the_minority_of_five),
     (
-        "a_leader_in_the_majority_keeps_leading_and_is_not_deposed_when_it_heals",
+        "a_leader_in_the_majority_keeps_leading_and_is_not_deposed_after_healing",
         leader_in_the_majority,
     ),
     ("a_leader_that_cannot_send_is_replaced", leader_cannot_send),
@@ -106,7 +106,7 @@ fn leader_in_the_majority() {
             .until(isolated, "the isolated replica has lost its links", has_no_links)
             .await;
         load.progress(400, LONG).await.unwrap();
-        // The isolated replica still believes in the old leader, but its health check must not attract
+        // The isolated replica still believes in the old leader, but its health check must fail, to turn away
         // clients.
         group.until_health(isolated, ServingStatus::NotServing).await;
         group.network().heal().unwrap();

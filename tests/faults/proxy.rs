@@ -1,4 +1,4 @@
-//! Clients behind `quorate proxy`, while its replica is cut off from its peers or from everything.
+//! Tests clients of `quorate proxy` while the proxy's backend is cut off from its peers, the proxy, or both.
 
 #[path = "../cluster/proxy/process.rs"]
 mod process;
@@ -23,6 +23,7 @@ fn cut_off() {
         let proxy = Proxy::start(&group.seeds()).await;
         let traffic = Traffic::start(&proxy).await;
         for (from_peers, from_clients) in [(true, false), (false, true), (true, true), (true, false)] {
+            // `replica(n)` waits until the proxy's backend is a node other than `n`, and returns its id.
             let node = proxy.replica(0).await;
             let host = group.host(NodeId(node));
             if from_peers {

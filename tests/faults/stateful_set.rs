@@ -25,14 +25,13 @@ pub(crate) const TESTS: &[Test] = &[
 
 const DOMAIN: &str = "quorate-peers.default.svc";
 
-/// Returns a pod's address after it has moved.
 fn moved_address(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, 100 + u8::try_from(host).unwrap())
 }
 
 /// Waits until all three pods are voters of one cluster with one leader. Returns the cluster id and the
 /// leader's host.
-async fn one_cluster(group: &Group) -> (Vec<u8>, usize) {
+async fn wait_for_cluster(group: &Group) -> (Vec<u8>, usize) {
     let formed = group.wait_until_formed(LONG).await.unwrap();
     (formed.cluster_id, formed.leader)
 }
@@ -98,10 +97,10 @@ fn third_pod_comes_late() {
             assert_eq!(status.role(), v1::Role::Forming);
         }
         third.start().unwrap();
-        let (formed, _) = one_cluster(group).await;
+        let (formed, _) = wait_for_cluster(group).await;
         let load = load(group).await;
         load.progress(300, LONG).await.unwrap();
-        assert_eq!(one_cluster(group).await.0, formed);
+        assert_eq!(wait_for_cluster(group).await.0, formed);
         check_load(group, load).await;
     });
 }
@@ -109,11 +108,11 @@ fn third_pod_comes_late() {
 fn wiped_moved_and_killed() {
     on_stopped_group(plan().stateful_set(DOMAIN), async |group| {
         group.start().unwrap();
-        let (formed, leader) = one_cluster(group).await;
+        let (formed, leader) = wait_for_cluster(group).await;
         let load = load(group).await;
         load.progress(100, LONG).await.unwrap();
         let same_cluster = async || {
-            let (cluster, leader) = one_cluster(group).await;
+            let (cluster, leader) = wait_for_cluster(group).await;
             assert_eq!(cluster, formed, "another cluster was formed");
             load.progress(50, LONG).await.unwrap();
             leader
@@ -148,7 +147,7 @@ fn wiped_moved_and_killed() {
         group.processes()[leader].start().unwrap();
         same_cluster().await;
 
-        // All die at once, and come back at once.
+        // All pods are killed together, and restart together.
         for process in group.processes() {
             process.kill().unwrap();
         }

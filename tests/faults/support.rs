@@ -13,7 +13,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// A timeout that only a hanging test reaches.
+/// A timeout that expires only if a test hangs.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
 /// A stall this long may cause an election: the election timeout of the `lan` profile is at least 80 ms.
@@ -24,7 +24,7 @@ pub(crate) fn plan() -> Plan {
     Plan::new(env!("CARGO_BIN_EXE_quorate-under-test")).argument("--profile=lan")
 }
 
-/// A group under test.
+/// A cluster under test. Each replica runs on a host (a network namespace), which is named by its index.
 pub(crate) struct TestGroup {
     group: Group,
 }
@@ -45,7 +45,7 @@ pub(crate) fn on_stopped_group(plan: Plan, test: impl AsyncFnOnce(&TestGroup) + 
     group.network().inside(async || test(&group).await).unwrap();
 }
 
-/// Runs `test` as [`on_group`] does, and repeats it as [`with_stable_leader`] does.
+/// Runs `test` as [`on_group`] does, and repeats it if a stall of the machine caused an election.
 pub(crate) fn on_stable_group(test: impl AsyncFn(&TestGroup, &LeaderCheck) + Sync) {
     with_stable_leader(STALL, |stable| {
         on_group(plan(), async |group| test(group, stable).await)
@@ -61,7 +61,7 @@ impl std::ops::Deref for TestGroup {
 }
 
 impl TestGroup {
-    /// Waits until all replicas know the leader, and returns its host.
+    /// Waits until all replicas know the leader, and returns its host. `others(&[])` lists all hosts.
     pub(crate) async fn leader(&self) -> usize {
         self.ready(&self.others(&[])).await
     }

@@ -1,5 +1,5 @@
-//! `quorate run` with virtual IP addresses. Hosts 0 and 1 are the candidates, and the test is a client on
-//! their network.
+//! Tests `quorate run` with virtual IP addresses. Hosts 0 and 1 compete for the role that owns them, and the
+//! test is a client on their network.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -32,7 +32,7 @@ const QUORATE: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 const VIPS: [&str; 2] = ["10.77.0.100", "fd77::100"];
 const PROBE_PORT: u16 = 8080;
 
-/// A supervisor. Dropping it kills it.
+/// A `quorate run` process (the supervisor). Dropping this kills the process.
 struct Candidate(Child);
 
 impl Candidate {
@@ -70,7 +70,7 @@ impl Drop for Candidate {
     }
 }
 
-/// Runs its arguments in the network namespace of a host.
+/// Returns a command that runs its arguments in the network namespace of a host.
 fn on_host(group: &TestGroup, host: usize) -> Command {
     let pid = group.processes()[host].pid().unwrap();
     let mut command = Command::new("nsenter");
@@ -135,7 +135,7 @@ fn wait_until_served() {
 }
 
 /// Gives the client and both hosts an IPv6 address, and starts the holder on host 0 and a standby on host 1.
-fn pair(group: &TestGroup) -> [Candidate; 2] {
+fn start_pair(group: &TestGroup) -> [Candidate; 2] {
     client_ip("address add fd77::ff/64 dev br0 nodad");
     for host in 0..2 {
         ip(
@@ -152,7 +152,7 @@ fn pair(group: &TestGroup) -> [Candidate; 2] {
 
 fn move_and_announce() {
     on_group(plan(), async |group| {
-        let [holder, _standby] = pair(group);
+        let [holder, _standby] = start_pair(group);
         let route = ip(group, 0, "-6 route get fd77::1ff");
         assert!(
             route.contains("src fd77::a0"),
@@ -178,7 +178,7 @@ fn move_and_announce() {
 
 fn drop_in_time() {
     on_group(plan(), async |group| {
-        let [first, second] = pair(group);
+        let [first, second] = start_pair(group);
         group.network().isolate(0).unwrap();
         wait_for_move(group, 0, 1);
         group.network().heal().unwrap();
@@ -205,8 +205,8 @@ fn watchdog_of(candidate: &Candidate) -> Pid {
 
 fn expire() {
     on_group(plan(), async |group| {
-        let [holder, _] = pair(group);
-        // Renewals extend the lifetime.
+        let [holder, _] = start_pair(group);
+        // The addresses have a limited lifetime, which the holder extends while it runs.
         let until = Instant::now() + Duration::from_secs(6);
         while Instant::now() < until {
             assert_eq!(vip_count(group, 0), VIPS.len());
@@ -221,7 +221,7 @@ fn expire() {
 
 fn start_up() {
     on_group(plan(), async |group| {
-        let [_holder, standby] = pair(group);
+        let [_holder, standby] = start_pair(group);
         drop(standby);
         let cases = [
             (1, "+net_raw", "10.77.0.2", 2, "seems to be this host's own"),
@@ -243,7 +243,7 @@ fn start_up() {
         assert!(ip(group, 1, "address show dev eth0").contains("10.77.0.2/24"));
         assert_eq!(vip_count(group, 0), VIPS.len());
 
-        // Left by keepalived, with other prefix lengths.
+        // Add the addresses as keepalived would leave them behind, with other prefix lengths.
         ip(group, 1, &format!("address add {}/32 dev eth0", VIPS[0]));
         ip(group, 1, &format!("address add {}/128 dev eth0 nodad", VIPS[1]));
         let _standby = Candidate::start(group, 1);
@@ -257,7 +257,7 @@ fn add_second_interface(group: &TestGroup, host: usize) {
     ip(group, host, "link set wire up");
 }
 
-fn has(group: &TestGroup, host: usize, address: &str) -> bool {
+fn eth1_has(group: &TestGroup, host: usize, address: &str) -> bool {
     ip(group, host, "address show dev eth1").contains(&format!(" {address}/"))
 }
 
@@ -268,14 +268,14 @@ fn follow_the_carrier() {
             add_second_interface(group, host);
             Candidate::with(group, host, flags, &["--priority", priority])
         });
-        let holders = || [0, 1].map(|host| has(group, host, "192.0.2.10"));
+        let holders = || [0, 1].map(|host| eth1_has(group, host, "192.0.2.10"));
         wait_until("host 0 has the address", || holders() == [true, false]);
         ip(group, 0, "link set wire down");
         wait_until("host 1 has the address", || holders() == [false, true]);
-        // A standby that was eligible would have preempted long before this ends.
+        // Host 0 has the higher priority but no carrier. If it were eligible, it would preempt within 3 s.
         let until = Instant::now() + Duration::from_secs(3);
         while Instant::now() < until {
-            assert!(!has(group, 0, "192.0.2.10"));
+            assert!(!eth1_has(group, 0, "192.0.2.10"));
         }
         ip(group, 0, "link set wire up");
         wait_until("the address is back", || holders() == [true, false]);
@@ -299,18 +299,18 @@ fn leave_the_rest_alone() {
             "--role a --vip 192.0.2.10/24 --vip fd78::1/64 --interface eth1",
             &[],
         );
-        wait_until("the first role is held", || has(group, 0, "fd78::1"));
+        wait_until("the first role is held", || eth1_has(group, 0, "fd78::1"));
         let _second = Candidate::with(group, 0, "--role b --vip fd78::2/64 --interface eth1", &[]);
-        wait_until("the second role is held", || has(group, 0, "fd78::2"));
+        wait_until("the second role is held", || eth1_has(group, 0, "fd78::2"));
         assert!(!ip(group, 0, "address show dev eth1").contains("noprefixroute"));
 
-        // The host's own address comes after the role's, which makes it a secondary one.
+        // The host's own address is added after the virtual IP, so Linux treats it as a secondary address.
         ip(group, 0, "address add 192.0.2.1/24 dev eth1");
         first.signal(Signal::TERM);
         wait_until("the first role is gone", || {
-            !has(group, 0, "192.0.2.10") && !has(group, 0, "fd78::1")
+            !eth1_has(group, 0, "192.0.2.10") && !eth1_has(group, 0, "fd78::1")
         });
-        assert!(has(group, 0, "192.0.2.1"));
+        assert!(eth1_has(group, 0, "192.0.2.1"));
         assert!(ip(group, 0, "-6 route show fd78::/64").contains("eth1"));
     });
 }

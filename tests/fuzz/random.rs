@@ -4,14 +4,14 @@ use quorate_fuzz::TARGETS;
 use rand::{RngExt, SeedableRng};
 
 /// The number of random inputs for each target, enough to show that it still runs.
-const RANDOM: usize = 20;
+const INPUTS_PER_TARGET: usize = 20;
 
 #[test]
 fn every_target_takes_random_bytes() {
     let mut random = rand::rngs::StdRng::seed_from_u64(1);
     for (name, target) in TARGETS {
         println!("{name}");
-        for _ in 0..RANDOM {
+        for _ in 0..INPUTS_PER_TARGET {
             let length = random.random_range(0..600);
             let mut bytes: Vec<u8> = (0..length).map(|_| random.random()).collect();
             // Zero some high bytes of length prefixes, so that the input splits into several pieces.

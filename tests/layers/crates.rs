@@ -1,4 +1,4 @@
-//! Which crate may depend on which. Reads `cargo metadata`.
+//! Checks the allowed dependencies between the workspace's crates against `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::source::read_crate;
 
-/// Every crate, and the crates of ours that it may depend on outside of tests.
+/// Every crate, and the workspace crates that it may depend on outside of tests.
 const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-types", &[]),
     ("quorate-host", &[]),
@@ -186,7 +186,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate",
         ],
     ),
-    // May import anything of ours: it exists to test it.
+    // The test crates may depend on any workspace crate.
     ("quorate-testkit", &["*"]),
     ("quorate-fuzz", &["*"]),
     ("quorate-tests", &["*"]),
@@ -194,12 +194,12 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
 
 /// The crates with a stable API. What they re-export is part of it.
 const RELEASED: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
-/// Crates that the pure crates must not depend on, even indirectly.
+/// Crates that the pure (deterministic, I/O-free) crates must not depend on, even indirectly.
 const PURE_NEVER: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
-/// Crates that the library must not depend on.
+/// Crates that the `quorate` library must not depend on.
 const LIBRARY_NEVER: &[&str] = &["clap", "crossterm"];
 /// External crates that only the listed workspace crates may depend on directly.
-const ONLY: &[(&str, &[&str])] = &[
+const RESTRICTED: &[(&str, &[&str])] = &[
     ("sled", &["quorate-store"]),
     ("raft-log", &["quorate-store"]),
     ("openraft", &["quorate-replica"]),
@@ -212,7 +212,7 @@ const ONLY: &[(&str, &[&str])] = &[
 
 struct Workspace {
     /// Our packages: name to the names of all normal dependencies.
-    ours: BTreeMap<String, BTreeSet<String>>,
+    direct_deps: BTreeMap<String, BTreeSet<String>>,
     /// The package name and the root file of each of our libraries and binaries.
     roots: Vec<(String, PathBuf)>,
     /// Every package: id to name, and id to the ids of its normal dependencies.
@@ -245,7 +245,7 @@ fn workspace() -> Workspace {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
 
     let members: BTreeSet<String> = list(&metadata["workspace_members"]).iter().map(text).collect();
-    let mut ours = BTreeMap::new();
+    let mut direct_deps = BTreeMap::new();
     let mut roots = Vec::new();
     let mut names = BTreeMap::new();
     for package in list(&metadata["packages"]) {
@@ -257,7 +257,7 @@ fn workspace() -> Workspace {
                 .iter()
                 .filter(normal)
                 .map(|dependency| text(&dependency["name"]));
-            ours.insert(name.clone(), dependencies.collect());
+            direct_deps.insert(name.clone(), dependencies.collect());
             for target in list(&package["targets"]) {
                 if target["kind"][0] == "lib" || target["kind"][0] == "bin" {
                     roots.push((name.clone(), text(&target["src_path"]).into()));
@@ -281,7 +281,7 @@ fn workspace() -> Workspace {
         edges.insert(text(&node["id"]), dependencies.collect());
     }
     Workspace {
-        ours,
+        direct_deps,
         roots,
         names,
         edges,
@@ -295,7 +295,7 @@ pub(crate) fn crate_roots() -> Vec<(String, PathBuf)> {
 
 impl Workspace {
     /// The names of everything that `package` depends on, directly or not.
-    fn reaches(&self, package: &str) -> BTreeSet<&str> {
+    fn all_dependencies(&self, package: &str) -> BTreeSet<&str> {
         let mut reached = BTreeSet::new();
         let mut next: Vec<&String> = self
             .names
@@ -318,13 +318,13 @@ impl Workspace {
 fn crates_import_only_what_they_may() {
     let workspace = workspace();
     let rules: BTreeMap<&str, &[&str]> = MAY_IMPORT.iter().copied().collect();
-    for (name, dependencies) in &workspace.ours {
+    for (name, dependencies) in &workspace.direct_deps {
         let allowed = rules
             .get(name.as_str())
             .unwrap_or_else(|| panic!("{name} has no rule in tests/layers/crates.rs"));
         for dependency in dependencies
             .iter()
-            .filter(|dependency| workspace.ours.contains_key(*dependency))
+            .filter(|dependency| workspace.direct_deps.contains_key(*dependency))
         {
             let may = allowed.contains(&"*") || allowed.contains(&dependency.as_str());
             assert!(may, "{name} must not depend on {dependency}");
@@ -332,7 +332,7 @@ fn crates_import_only_what_they_may() {
     }
     for (name, _) in MAY_IMPORT {
         assert!(
-            workspace.ours.contains_key(*name),
+            workspace.direct_deps.contains_key(*name),
             "the rule for {name} is about a crate that does not exist"
         );
     }
@@ -353,15 +353,15 @@ fn no_re_export_gets_around_the_rules() {
                 |path: &Vec<String>| module.bindings.get(&path[0]).unwrap_or(path)[0].replace('_', "-");
             module.exports.iter().map(origin)
         });
-        for origin in exports.filter(|origin| workspace.ours[name].contains(origin)) {
-            let restricted = ONLY.iter().find(|(external, _)| *external == origin);
+        for origin in exports.filter(|origin| workspace.direct_deps[name].contains(origin)) {
+            let restricted = RESTRICTED.iter().find(|(external, _)| *external == origin);
             for (user, allowed) in MAY_IMPORT
                 .iter()
                 .filter(|(_, allowed)| allowed.contains(&name.as_str()))
             {
                 let forbidden = match restricted {
                     Some((_, users)) => !users.contains(user),
-                    None => workspace.ours.contains_key(&origin) && !allowed.contains(&origin.as_str()),
+                    None => workspace.direct_deps.contains_key(&origin) && !allowed.contains(&origin.as_str()),
                 };
                 if forbidden {
                     found.insert(format!("{name} re-exports {origin} to {user}"));
@@ -383,9 +383,9 @@ fn machine_and_planner_are_pure_and_the_library_has_no_command_line() {
         ("quorate-planner", PURE_NEVER),
         ("quorate", LIBRARY_NEVER),
     ] {
-        let reached = workspace.reaches(package);
+        let reached = workspace.all_dependencies(package);
         for banned in never {
-            assert!(!reached.contains(banned), "{package} reaches {banned}");
+            assert!(!reached.contains(banned), "{package} depends on {banned}");
         }
     }
 }
@@ -393,12 +393,12 @@ fn machine_and_planner_are_pure_and_the_library_has_no_command_line() {
 #[test]
 fn restricted_dependencies_are_used_only_by_the_listed_crates() {
     let workspace = workspace();
-    for (dependency, homes) in ONLY {
-        for (name, dependencies) in &workspace.ours {
-            let named = dependencies.contains(*dependency);
+    for (dependency, allowed_users) in RESTRICTED {
+        for (name, dependencies) in &workspace.direct_deps {
+            let is_used = dependencies.contains(*dependency);
             assert!(
-                !named || homes.contains(&name.as_str()),
-                "{name} names {dependency}; only {homes:?} may"
+                !is_used || allowed_users.contains(&name.as_str()),
+                "{name} depends on {dependency}; only {allowed_users:?} may"
             );
         }
     }

@@ -4,7 +4,7 @@
 //! drops a reset stream after one second, and HTTP responses carry the date. On a busy machine, that is
 //! enough to make two runs of one seed differ. This program therefore defines the `clock_gettime` that the
 //! standard library calls. Once [`set`] has been called, `Instant::now` and `SystemTime::now` advance only
-//! through it.
+//! when `set` is called again.
 //!
 //! Direct system calls are not intercepted. Outside Linux the clocks stay real, and traces may differ.
 
@@ -23,11 +23,11 @@ pub(crate) fn set(since_epoch: Duration) {
 /// Overrides the C library's function for everything that is linked into this program.
 ///
 /// # Safety
-/// As the original: `time` must be valid for a write, or null.
+/// As for libc's function: `time` must be valid for a write, or null.
 #[cfg(target_os = "linux")]
 #[expect(
     unsafe_code,
-    reason = "the one way to the standard library's clocks is the C library's function"
+    reason = "std's clocks can only be replaced by overriding libc's clock_gettime"
 )]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {

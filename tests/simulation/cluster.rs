@@ -33,7 +33,6 @@ const ACKNOWLEDGED_MIN: u64 = 200;
 /// Fewer faults than this also mean that the run tested too little.
 const FAULTS_MIN: u64 = 6;
 
-/// The result of a run.
 pub(crate) struct Report {
     pub(crate) trace: String,
     pub(crate) stats: Stats,
@@ -113,7 +112,7 @@ impl Host {
         Ok(())
     }
 
-    /// Reports a violation if the last election was unnecessary. In this run, only a transfer may replace a
+    /// Reports an unnecessary election. If a run breaks only liveness links, only a transfer may replace a
     /// leader.
     fn check_election_was_needed(&self, coordinator: &Coordinator) {
         let change = coordinator.replica().status().last_change;
@@ -140,7 +139,7 @@ impl Host {
     async fn watch(&self, coordinator: &Coordinator) {
         let replica = coordinator.replica();
         let leadership = replica.leadership();
-        let mut known = None;
+        let mut last_seen = None;
         let mut audited = now();
         let load_until = phases::load_until();
         loop {
@@ -148,7 +147,7 @@ impl Host {
             if seen.serving {
                 self.oracle.serves(self.name, seen.term.0);
             }
-            if known.as_ref() != Some(&seen) {
+            if last_seen.as_ref() != Some(&seen) {
                 let leader = seen
                     .leader
                     .as_ref()
@@ -170,7 +169,7 @@ impl Host {
                 if self.config.breaks_only_liveness && seen.serving {
                     self.check_election_was_needed(coordinator);
                 }
-                known = Some(seen);
+                last_seen = Some(seen);
             }
             if let Ok(state) = replica.read_stale()
                 && let Some(index) = state.image.position()
@@ -193,14 +192,14 @@ impl Host {
     }
 }
 
-/// Marks a leader change by the failure detector in the trace.
+/// The trace line for an election that the failure detector started. Such a leader change includes the step
+/// "witnessed", in which a majority confirms the suspicion.
 const ELECTED_ON_SUSPICION: &str = "elected after a suspicion";
 
 fn followed_a_suspicion(change: &LeaderChange) -> bool {
     change.reason == ChangeReason::Timeout && change.steps.iter().any(|(step, _)| step.name() == "witnessed")
 }
 
-/// Runs one seed.
 pub(crate) fn run(seed: u64) -> Report {
     entropy::seed(seed);
     clock::set(EPOCH);
@@ -308,7 +307,7 @@ fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Targ
 fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle) -> Result<(), String> {
     let is_sabotaged = std::env::var_os(BUG).is_some();
     let mut next_mark = Duration::ZERO;
-    let mut written = None;
+    let mut applied_at_load_end = None;
     loop {
         faults.step(sim);
         clock::set(sim.since_epoch());
@@ -325,8 +324,8 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle
             );
             next_mark += Duration::from_secs(1);
         }
-        if written.is_none() && sim.elapsed() >= phases::load_until() {
-            written = oracle.positions().into_values().max();
+        if applied_at_load_end.is_none() && sim.elapsed() >= phases::load_until() {
+            applied_at_load_end = oracle.positions().into_values().max();
         }
         if is_finished && sim.elapsed() >= phases::ends() {
             break;
@@ -337,9 +336,9 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle
         }
     }
     for (host, applied) in oracle.positions() {
-        if Some(applied) < written {
+        if Some(applied) < applied_at_load_end {
             oracle.violation(format!(
-                "{host} has applied {applied} of {written:?} entries long after the faults"
+                "{host} has applied {applied} of {applied_at_load_end:?} entries long after the faults"
             ));
         }
     }

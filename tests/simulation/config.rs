@@ -16,17 +16,17 @@ pub(crate) struct RunConfig {
     pub(crate) latency_max: Duration,
     /// Only processes, disks and clocks fail: no worker may lose its session.
     pub(crate) has_reliable_network: bool,
-    /// Only liveness links fail, so the leader may change only by a transfer.
+    /// Only liveness links (for crash detection) fail, so the leader may change only by a transfer.
     pub(crate) breaks_only_liveness: bool,
     /// Voters are removed and come back.
     pub(crate) changes_members: bool,
-    /// Large values are written, and links get congested. Not in every run, because a large state has few
+    /// Large values are written, and links get congested. Only some runs do so, as a large state has few
     /// snapshots.
     pub(crate) has_large_values: bool,
-    /// etcd's client compacts and reads large responses. It replaces the usual clients, whose checker needs
-    /// the whole history.
+    /// One etcd client compacts and reads large responses. It replaces the usual etcd clients, whose checker
+    /// needs the whole history.
     pub(crate) compacts: bool,
-    /// The faults begin with a checked period in which all disks are slow. It fits into a run only with the
+    /// The first fault is a period in which all disks are slow. That period fits into a run only with the
     /// shortest timeouts.
     pub(crate) has_slow_period: bool,
 }

@@ -1,4 +1,4 @@
-//! Checks a role's grants as the candidates see them: no two overlap, and their tokens increase.
+//! Checks the grants of a role (a leased, exclusive lock): no two overlap, and their fencing tokens increase.
 
 use std::time::Duration;
 

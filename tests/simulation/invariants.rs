@@ -21,11 +21,10 @@ use quorate_types::{Epoch, Revision};
 use super::grants::Grants;
 use super::sessions::Sessions;
 
-/// An assignment that stays unassigned for longer than this in log time has been overlooked. A failed one
+/// Work that stays unassigned for longer than this, by the log's clock, has been overlooked. Failed work
 /// backs off for up to a second.
 const UNASSIGNED_MS_MAX: u64 = 2_000;
 
-/// The checkers of one run.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
     pub(crate) timestamps: IncreasingTimestamps,
@@ -36,10 +35,10 @@ pub(crate) struct Invariants {
     pub(crate) watched: WatchChecker<Change>,
     pub(crate) sessions: Sessions,
     pub(crate) grants: Grants,
-    /// A check counts the elections, so clients request no leadership transfer.
+    /// True while a check counts the elections. Clients then request no leadership transfer.
     pub(crate) counts_elections: bool,
     logs: Logs,
-    newest: u64,
+    newest_index: u64,
 }
 
 /// Identifies a change by the kind of resource, and whether it existed before and after.
@@ -94,17 +93,17 @@ impl Invariants {
     /// Checks a state, unless a newer one was already seen, and returns the violations.
     pub(crate) fn check_state(&mut self, image: &Image) -> Vec<String> {
         let index = image.position().map_or(0, |position| position.0);
-        if index <= self.newest {
+        if index <= self.newest_index {
             return Vec::new();
         }
-        self.newest = index;
+        self.newest_index = index;
         let mut violations = Vec::new();
         match image.history(Revision(self.watched.known() + 1)) {
             Ok(history) => {
                 for set in history {
                     let kinds = set.changes.iter().filter_map(|change| {
                         let kind = format!("{:?}", change.kind()?);
-                        // A row can hold more than its resource. A change that leaves the resource equal
+                        // A record has fields that watchers do not see. A change to only those fields
                         // produces no event.
                         let (before, after) = (change.resource_before(), change.resource_after());
                         (before != after).then(|| (kind, before.is_some(), after.is_some()))
@@ -140,14 +139,14 @@ fn holder_status(image: &Image, work: Work, (session, epoch): Fence) -> HolderSt
 
 /// Checks a state's internal consistency.
 pub(crate) fn audit(image: &Image) -> Vec<String> {
-    let damage = image
+    let inconsistency = image
         .audit()
         .err()
-        .map(|damage| format!("the state is inconsistent: {damage}"));
-    damage.into_iter().collect()
+        .map(|inconsistency| format!("the state is inconsistent: {inconsistency}"));
+    inconsistency.into_iter().collect()
 }
 
-/// Checks that no assignment is still waiting for a worker. Call it only long after the faults have ended.
+/// Checks that no work item is still waiting for a worker. Call it only long after the faults have ended.
 pub(crate) fn check_all_assigned(image: &Image) -> Vec<String> {
     let late = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
     let free = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));

@@ -8,8 +8,8 @@
 //! - Hosts lose power in the middle of a write, and volumes are lost.
 //! - The network is partitioned in one or both directions, loses or delays messages, or is congested.
 //! - Disks are slow, stall or fail, and clocks jump.
-//! - Liveness links fall silent or give false evidence.
-//! - Copies of the disks run on other hosts, and address hints point at them. These stay until the end.
+//! - Liveness links, over which replicas detect crashes, fall silent or falsely suggest a crash.
+//! - Copies of the disks run on other hosts, and peers get their addresses as hints. This is never healed.
 //!
 //! The checks are:
 //!
@@ -68,13 +68,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SEED: &str = "QUORATE_SIM_SEED";
 /// The seeds to run, `first..end`.
 const SEEDS: &str = "QUORATE_SIM_SEEDS";
-/// A few seeds for the gate, covering three and five replicas. `tests/full simulation` runs twenty.
+/// A few seeds for CI, covering three and five replicas. `tests/full simulation` runs twenty.
 const SEEDS_DEFAULT: Range<u64> = 1..5;
 /// The variable with the path for a report on all seeds.
 const REPORT: &str = "QUORATE_SIM_REPORT";
 /// A filter for logs, which go to standard output with the trace.
 const LOG: &str = "QUORATE_SIM_LOG";
-/// The number of seeds that run concurrently.
 const THREADS: usize = 2;
 /// The tests that `cargo test` can select by name.
 const TESTS: [(&str, fn() -> bool); 2] = [("simulation", simulation), ("sabotage", sabotage::run)];
@@ -134,7 +133,6 @@ fn seeds() -> Option<Range<u64>> {
     Some(first.parse().ok()?..end.parse().ok()?)
 }
 
-/// The simulated time, for logs.
 struct SimTime;
 
 impl FormatTime for SimTime {
@@ -179,7 +177,7 @@ fn summary(stats: &Stats) -> String {
     )
 }
 
-/// A seed runs twice if its remainder modulo the first number is listed: one with three replicas and one with
+/// A modulus, and the remainders of the seeds that run twice. One remainder gives three replicas, the other
 /// five.
 const TWICE: (u64, [u64; 2]) = (40, [1, 20]);
 
@@ -188,8 +186,8 @@ fn run_all(seeds: Range<u64>) -> bool {
     let began = Instant::now();
     let count = seeds.end.saturating_sub(seeds.start);
     let (mut failed, mut stats) = (Vec::new(), Stats::default());
-    for (seed, (passed, of_seed)) in in_parallel(seeds.clone(), |seed| (seed, run_seed(seed))) {
-        stats.add(&of_seed);
+    for (seed, (passed, seed_stats)) in in_parallel(seeds.clone(), |seed| (seed, run_seed(seed))) {
+        stats.add(&seed_stats);
         failed.extend((!passed).then_some(seed));
     }
     failed.sort_unstable();
@@ -240,8 +238,8 @@ fn run_seed(seed: u64) -> (bool, Stats) {
     eprint!("{}", String::from_utf8_lossy(&one.stderr));
     let stdout = String::from_utf8_lossy(&one.stdout);
     let mut stats = Stats::read(&stdout);
-    let (of, which) = TWICE;
-    if !one.status.success() || !which.contains(&(seed % of)) {
+    let (modulus, remainders) = TWICE;
+    if !one.status.success() || !remainders.contains(&(seed % modulus)) {
         return (one.status.success(), stats);
     }
     let two = spawn(seed, None);

@@ -1,8 +1,8 @@
 //! The simulated network, with more realistic connection failures than the simulator's own.
 //!
-//! The simulator refuses a dial into a partition, which a liveness link would take as proof of a crash. Here
-//! such a dial hangs, as on a real network, and a dial to a live host whose process is dead is refused.
-//! Liveness links can also be broken separately from other traffic.
+//! The simulator refuses a dial into a partition, which a liveness (crash detection) link would take as proof
+//! of a crash. Here such a dial hangs, as on a real network, and a dial to a live host whose process is dead
+//! is refused. Liveness links can also be broken separately from other traffic.
 //!
 //! There is no retransmission. A segment lost in a partition is gone, and its connection hangs until one side
 //! gives up, as behind a firewall that has dropped its state.
@@ -21,17 +21,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// The port of every replica's liveness listener.
 const LIVENESS_PORT: u16 = 2382;
 const PEER_PORT: u16 = 2380;
 /// The maximum number of bytes that one connection can queue on a congested link.
 const QUEUED_BYTES_MAX: usize = 16 * 1024;
 /// How often a blocked connection checks whether its rule still applies.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The latency of a refused connection.
 const REFUSAL_LATENCY: Duration = Duration::from_millis(1);
 
-/// The replica `name` on `host`.
+/// Returns the member list entry of the replica `name` on `host`.
 pub(crate) fn listed(name: &str, host: &str) -> MemberConfig {
     MemberConfig {
         name: MemberName::new(name).expect("a valid name"),
@@ -70,7 +68,7 @@ struct State {
 struct Congested {
     host: IpAddr,
     bytes_per_second: u32,
-    /// In simulated time.
+    /// The simulated time at which the link has sent all queued bytes.
     busy_until: Duration,
 }
 
@@ -140,7 +138,7 @@ impl Rules {
         }
     }
 
-    fn of_link(&self, from: IpAddr, to: SocketAddr) -> Option<Rule> {
+    fn link_rule(&self, from: IpAddr, to: SocketAddr) -> Option<Rule> {
         if to.port() != LIVENESS_PORT {
             return None;
         }
@@ -158,7 +156,7 @@ impl SimNetwork {
     async fn connect(&self, to: SocketAddr) -> io::Result<(IpAddr, TcpStream)> {
         let from = turmoil::lookup(self.host.as_str());
         loop {
-            let rule = self.rules.of_link(from, to);
+            let rule = self.rules.link_rule(from, to);
             let (is_cut, cuts, has_no_process) = {
                 let state = self.rules.lock();
                 let is_cut = state.cut.contains(&(from, to.ip()));
@@ -223,14 +221,14 @@ impl Network for SimNetwork {
         Box::pin(async move {
             let (_, port) = split(address)?;
             let listener = TcpListener::bind(("0.0.0.0", port)).await?;
-            Ok(Listener::new(Bound(listener, self.rules.clone())))
+            Ok(Listener::new(SimListener(listener, self.rules.clone())))
         })
     }
 }
 
-struct Bound(TcpListener, Rules);
+struct SimListener(TcpListener, Rules);
 
-impl Listen for Bound {
+impl Listen for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             let (stream, mut source) = self.0.accept().await?;
@@ -266,7 +264,7 @@ impl FaultyStream {
         if self.to.port() != LIVENESS_PORT {
             return None;
         }
-        let rule = self.rules.of_link(self.from, self.to);
+        let rule = self.rules.link_rule(self.from, self.to);
         if rule == Some(Rule::Refused) || (self.broken && rule.is_none()) {
             return Some(Poll::Ready(io::ErrorKind::ConnectionReset.into()));
         }

@@ -1,9 +1,9 @@
 //! The oracle, which checks what clients and replicas observe, and records the run's trace.
 //!
-//! A *name* is created once, by one client, and may be dropped. A dropped name must not return, as it would
-//! if its creation were executed twice. A *counter* belongs to one client, which increments it. A read must
-//! reflect every write that was acknowledged before the read began. It may reflect a write in flight, but
-//! never one that no client sent. No other order between different clients' writes is checked.
+//! A partition *name* is created once, by one client, and may be dropped. A dropped name must not return, as
+//! it would if its creation were executed twice. A *counter* belongs to one client, which increments it. A
+//! read must reflect every write that was acknowledged before the read began. It may reflect a write in
+//! flight, but never one that no client sent. No other order between different clients' writes is checked.
 //!
 //! Each term must have at most one leader, and an index must have the same digest on every replica, also
 //! after crashes. [`Invariants`] holds the other checkers.
@@ -16,7 +16,6 @@ use std::time::Duration;
 use super::invariants::Invariants;
 use super::{grants, sessions};
 
-/// What is known about a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Name {
     /// A write is in flight or has an unknown outcome, so a read may or may not find the name.
@@ -43,7 +42,6 @@ struct State {
     calls: u64,
     unknown: u64,
     violations: Vec<String>,
-    /// The leader of each term.
     leaders: BTreeMap<u64, String>,
     /// The replica that most recently served as the leader.
     leader: Option<String>,
@@ -104,7 +102,6 @@ impl Oracle {
         all.into_iter().for_each(|what| self.violation(what));
     }
 
-    /// Gives access to the invariant checkers.
     pub(crate) fn invariants<T>(&self, access: impl FnOnce(&mut Invariants) -> T) -> T {
         access(&mut self.lock().invariants)
     }
@@ -294,7 +291,6 @@ impl Oracle {
         }
     }
 
-    /// Returns the last applied index of each replica.
     pub(crate) fn positions(&self) -> BTreeMap<String, u64> {
         self.lock().applied.clone()
     }
@@ -363,7 +359,7 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.dropped("a", true);
             oracle.check_name(&oracle.begin_read(), "a", true);
         }),
-        ("a name out of nowhere", true, |oracle| {
+        ("a name that no client created", true, |oracle| {
             oracle.check_name(&oracle.begin_read(), "a", true)
         }),
         ("a lost name", true, |oracle| {
@@ -371,14 +367,14 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.created("a");
             oracle.check_listing(&oracle.begin_read(), &[]);
         }),
-        ("a lost name at its drop", true, |oracle| {
+        ("a drop that does not find its name", true, |oracle| {
             oracle.dropped("a", false)
         }),
-        ("a name twice", true, |oracle| {
+        ("a name that is listed twice", true, |oracle| {
             oracle.begin_create("a");
             oracle.check_listing(&oracle.begin_read(), &["a".to_owned(), "a".to_owned()]);
         }),
-        ("an id twice", true, |oracle| {
+        ("an id that is allocated twice", true, |oracle| {
             oracle.allocated(1..3);
             oracle.allocated(2..4);
         }),
@@ -395,7 +391,7 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.counted("c", value);
             oracle.check_counters(&oracle.begin_read(), &BTreeMap::new());
         }),
-        ("a counter from the future", true, |oracle| {
+        ("a counter value that was never written", true, |oracle| {
             oracle.begin_increment("c");
             oracle.check_counters(
                 &oracle.begin_read(),

@@ -44,7 +44,7 @@ pub(crate) fn hangs() -> Duration {
     ends() + Duration::from_secs(10)
 }
 
-/// Faults end here; the rest of the run shows that everything heals.
+/// The time at which faults end. The rest of the run shows that everything heals.
 pub(crate) fn faults_end() -> Duration {
     Duration::from_secs(*DURATION_S - 8)
 }

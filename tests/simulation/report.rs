@@ -8,9 +8,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The prefix of a run's statistics line.
 const STATS_PREFIX: &str = "stats: ";
-/// The prefix of the names of fault counters.
 const FAULT_PREFIX: &str = "fault: ";
 
 pub(crate) const RUNS_OF_3: &str = "runs of three replicas";
@@ -59,7 +57,6 @@ impl Stats {
         self.faults().map(|(_, times)| times).sum()
     }
 
-    /// Formats the statistics line.
     pub(crate) fn line(&self) -> String {
         let parts: Vec<String> = self
             .0

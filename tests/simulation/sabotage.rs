@@ -16,7 +16,6 @@ const SEEDS_MAX: u64 = 40;
 /// The maximum number of characters kept from a violation message.
 const MESSAGE_CHARS_MAX: usize = 120;
 
-/// The result of searching for one bug.
 struct Search {
     bug: Bug,
     seeds: u64,
@@ -33,7 +32,7 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
         Bug::NoWitnesses => Some("consensus::failover::witness::tests::who_may_act_and_who_runs"),
         Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::whose_word_counts"),
-        Bug::AnswerForLater => Some("deposed::no_stale_read_when_old_acknowledgements_arrive_late"),
+        Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
         Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
@@ -53,8 +52,8 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
             "follower log reversion",
             "is an older copy",
         ],
-        // The last is an openraft assertion in debug builds: a replica restarted with a vote older than its
-        // log.
+        // The last symptom is an openraft assertion in debug builds: a replica restarted with a vote older
+        // than its log.
         Bug::VoteNotPersisted => &[
             "has two leaders",
             "do not match",
@@ -89,8 +88,8 @@ pub(crate) fn run() -> bool {
     let found = in_parallel(simulated, look_for);
     let missed: Vec<&str> = found
         .iter()
-        .filter(|one| one.message.is_none())
-        .map(|one| one.bug.name())
+        .filter(|search| search.message.is_none())
+        .map(|search| search.bug.name())
         .collect();
     eprintln!("{}", table(&found));
     if missed.is_empty() {
@@ -154,9 +153,9 @@ fn table(found: &[Search]) -> String {
         if let Some(test) = directed_test(*bug) {
             _ = writeln!(table, "| `{name}` | {description} | `{test}` | | | |");
         }
-        for one in found.iter().filter(|one| one.bug == *bug) {
-            let message = one.message.as_deref().unwrap_or("**nothing**").replace('|', "/");
-            let (seeds, took) = (one.seeds, one.took.as_secs_f64());
+        for search in found.iter().filter(|search| search.bug == *bug) {
+            let message = search.message.as_deref().unwrap_or("**nothing**").replace('|', "/");
+            let (seeds, took) = (search.seeds, search.took.as_secs_f64());
             _ = writeln!(
                 table,
                 "| `{name}` | {description} | simulation | {seeds} | {took:.0} | {message} |"

@@ -36,9 +36,9 @@ impl Sessions {
 pub(crate) fn passes_self_test() -> bool {
     let second = Duration::from_secs;
     let mut sessions = Sessions::default();
-    let never = sessions.fenced("a", second(9)).is_err();
+    let fails_without_fault = sessions.fenced("a", second(9)).is_err();
     sessions.network_is_broken(second(10));
-    let soon = sessions.fenced("a", second(12)).is_ok();
-    let late = sessions.fenced("a", second(20)).is_err();
-    never && soon && late
+    let passes_within_window = sessions.fenced("a", second(12)).is_ok();
+    let fails_after_window = sessions.fenced("a", second(20)).is_err();
+    fails_without_fault && passes_within_window && fails_after_window
 }

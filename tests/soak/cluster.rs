@@ -14,7 +14,7 @@ use quorate_testkit::netns::{Group, Location, Network, Plan, Ports, Rule};
 use quorate_testkit::{KitError, ProcessState};
 use tempfile::TempDir;
 
-use crate::LONG;
+use crate::LONG_TIMEOUT;
 use crate::device::Device;
 use crate::schedule::{FaultKind, ScheduledFault, Target};
 
@@ -22,7 +22,6 @@ use crate::schedule::{FaultKind, ScheduledFault, Target};
 const DISK_MIB: u64 = 192;
 /// The minimum bandwidth of a slow link, which is less than a replica needs.
 const SLOW_KBIT_PER_S: u32 = 200;
-/// The largest jump of a wall clock.
 const JUMP_S_MAX: u32 = 600;
 
 /// The replicas' disks and clocks, which have to outlive their processes.
@@ -30,7 +29,6 @@ pub(crate) struct Environment {
     disks: Vec<Device>,
     /// The files that hold the offsets of the replicas' wall clocks. Empty if libfaketime is missing.
     clocks: Vec<PathBuf>,
-    /// The directory of those files.
     _directory: TempDir,
 }
 
@@ -174,7 +172,7 @@ impl<'a> Cluster<'a> {
                     .await?;
             }
             FaultKind::PowerCut => self.cut_power(&[host])?,
-            FaultKind::Blackout => self.cut_power(&self.all())?,
+            FaultKind::AllLosePower => self.cut_power(&self.all())?,
             FaultKind::Restart => self.rolling_restart().await?,
             FaultKind::Replace => self.replace(host).await?,
         }
@@ -198,7 +196,7 @@ impl<'a> Cluster<'a> {
                 self.environment.disks[host].power_on();
                 match fs::remove_file(self.environment.disks[host].path().join("filler")) {
                     Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                        return Err(setup_error(format!("the filler: {error}")));
+                        return Err(setup_error(format!("cannot remove the filler file: {error}")));
                     }
                     Ok(()) | Err(_) => {}
                 }
@@ -260,12 +258,12 @@ impl<'a> Cluster<'a> {
         process.pause()?;
         lose(&self.environment.disks[host]);
         process.resume()?;
-        let code = process.exited(LONG).await?;
+        let code = process.exited(LONG_TIMEOUT).await?;
         let log = process.log();
         let mut lines = log.lines().rev().take_while(|line| *line != "--- start");
-        let is_clear = |line: &str| line.starts_with("quorate: ") && line.contains(why);
+        let names_the_cause = |line: &str| line.starts_with("quorate: ") && line.contains(why);
         // Exit code 1 means that the replica was still starting.
-        if [Some(4), Some(1)].contains(&code) && lines.any(is_clear) {
+        if [Some(4), Some(1)].contains(&code) && lines.any(names_the_cause) {
             Ok(())
         } else {
             Err(KitError::Process {
@@ -296,9 +294,9 @@ impl<'a> Cluster<'a> {
     /// Restarts each replica gracefully, waiting for the whole cluster before the next.
     async fn rolling_restart(&self) -> Result<(), KitError> {
         for process in self.group.processes() {
-            self.group.wait_until_formed(LONG).await?;
+            self.group.wait_until_formed(LONG_TIMEOUT).await?;
             process.terminate()?;
-            let code = process.exited(LONG).await?;
+            let code = process.exited(LONG_TIMEOUT).await?;
             if code != Some(0) {
                 return Err(KitError::Process {
                     name: process.name().to_owned(),
@@ -307,17 +305,17 @@ impl<'a> Cluster<'a> {
             }
             process.start()?;
         }
-        self.group.wait_until_formed(LONG).await.map(drop)
+        self.group.wait_until_formed(LONG_TIMEOUT).await.map(drop)
     }
 
-    /// Restarts a replica with an empty disk, and waits until it has replaced its old membership.
+    /// Restarts a replica with an empty disk, and waits until it has rejoined in place of the old member.
     async fn replace(&self, host: usize) -> Result<(), KitError> {
-        self.group.wait_until_formed(LONG).await?;
+        self.group.wait_until_formed(LONG_TIMEOUT).await?;
         self.kill(host)?;
         let data = data_on(&self.environment.disks[host]);
         fs::remove_dir_all(&data).map_err(|error| setup_error(format!("{}: {error}", data.display())))?;
         self.group.processes()[host].start()?;
-        self.group.wait_until_formed(LONG).await.map(drop)
+        self.group.wait_until_formed(LONG_TIMEOUT).await.map(drop)
     }
 }
 
@@ -365,7 +363,7 @@ fn fill(path: &Path) -> Result<(), KitError> {
 
 fn setup_error(message: String) -> KitError {
     KitError::Command {
-        command: "a disk or a clock of the soak".to_owned(),
+        command: "setting up a disk or a clock".to_owned(),
         said: message,
     }
 }

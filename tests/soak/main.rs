@@ -33,9 +33,8 @@ use libtest_mimic::{Failed, Trial};
 use run::Options;
 use schedule::FaultKind;
 
-/// A timeout that only a bug can reach.
-const LONG: Duration = Duration::from_secs(120);
-/// The binary under test.
+/// A timeout that expires only if there is a bug.
+const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// The first argument that the `cargo soak` alias passes.
 const SOAK: &str = "soak";
@@ -95,7 +94,7 @@ fn soak(arguments: &Arguments) -> ExitCode {
         .iter()
         .filter_map(|size| size.parse().ok())
         .collect();
-    if arguments.proxy && arguments.only.contains(&FaultKind::Blackout) {
+    if arguments.proxy && arguments.only.contains(&FaultKind::AllLosePower) {
         eprintln!("--proxy keeps a majority running, so it cannot have the fault blackout");
         return ExitCode::FAILURE;
     }

@@ -15,7 +15,7 @@ const UNDECIDED_ONE_IN: u64 = 100;
 /// The maximum number of findings that are listed.
 const FINDINGS_SHOWN: usize = 20;
 
-/// The counts and findings of a run.
+/// The counts of a run, and its findings (the violations that it found).
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
@@ -32,7 +32,6 @@ pub(crate) struct Report {
     pub(crate) findings: Vec<String>,
 }
 
-/// Counts of what was checked.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Checked {
     /// Writes through the coordinator API.
@@ -50,7 +49,7 @@ pub(crate) struct Checked {
     /// Calls through either API whose outcome is unknown.
     pub(crate) unknown: u64,
     /// Single-key histories that were checked for linearizability.
-    pub(crate) searched: u64,
+    pub(crate) keys_checked: u64,
     pub(crate) undecided: u64,
 }
 
@@ -65,7 +64,7 @@ impl Checked {
         self.events += other.events;
         self.leases += other.leases;
         self.unknown += other.unknown;
-        self.searched += other.searched;
+        self.keys_checked += other.keys_checked;
         self.undecided += other.undecided;
     }
 
@@ -85,7 +84,7 @@ impl Report {
         if self.rounds == 0 {
             shortcomings.push("no round of faults was completed".to_owned());
         }
-        for (what, done, floor) in [
+        for (what, done, minimum) in [
             ("faults", self.faults(), self.rounds * 6),
             ("writes", self.checked.writes, self.rounds * CALLS_MIN),
             ("reads", self.checked.reads, self.rounds * CALLS_MIN),
@@ -99,18 +98,18 @@ impl Report {
             ("etcd calls", self.checked.calls, self.rounds * CALLS_MIN),
             ("events", self.checked.events, self.rounds * CALLS_MIN),
         ] {
-            if done < floor {
+            if done < minimum {
                 shortcomings.push(format!(
-                    "{done} {what} in {} rounds; the minimum is {floor}",
+                    "{done} {what} in {} rounds; the minimum is {minimum}",
                     self.rounds
                 ));
             }
         }
-        let undecided_max = self.checked.searched / UNDECIDED_ONE_IN;
+        let undecided_max = self.checked.keys_checked / UNDECIDED_ONE_IN;
         if self.checked.undecided > undecided_max {
             shortcomings.push(format!(
                 "{} of {} histories are undecided; the limit is {undecided_max}",
-                self.checked.undecided, self.checked.searched
+                self.checked.undecided, self.checked.keys_checked
             ));
         }
         shortcomings
@@ -121,7 +120,6 @@ impl Report {
         self.findings.is_empty() && self.shortcomings().is_empty()
     }
 
-    /// Formats a progress line.
     pub(crate) fn line(&self) -> String {
         format!(
             "{:>6.0} s: {} rounds, {} faults, {} operations checked, {} undecided, {} findings",
@@ -134,7 +132,6 @@ impl Report {
         )
     }
 
-    /// Formats the final report.
     pub(crate) fn markdown(&self) -> String {
         let checked = &self.checked;
         let clusters = self.clusters.iter();
@@ -182,7 +179,7 @@ impl Report {
             ),
             (
                 "single-key histories checked for linearizability",
-                checked.searched.to_string(),
+                checked.keys_checked.to_string(),
             ),
             ("- of them undecided", checked.undecided.to_string()),
             ("findings", self.findings.len().to_string()),
@@ -240,15 +237,15 @@ pub(crate) fn check() {
     assert!(good.passed(), "{}", good.markdown());
     let cases: [(&str, fn(&mut Report)); 8] = [
         ("nothing was done", |report| *report = Report::default()),
-        ("a fault too few", |report| {
+        ("too few faults", |report| {
             report.faults = BTreeMap::from([(FaultKind::Kill, 11)])
         }),
-        ("a write too few", |report| report.checked.writes -= 1),
-        ("an event too few", |report| report.checked.events -= 1),
-        ("a read too few", |report| report.checked.reads -= 1),
-        ("a lease too few", |report| report.checked.leases -= 1),
-        ("one undecided of a few", |report| {
-            (report.checked.searched, report.checked.undecided) = (99, 1)
+        ("too few writes", |report| report.checked.writes -= 1),
+        ("too few events", |report| report.checked.events -= 1),
+        ("too few reads", |report| report.checked.reads -= 1),
+        ("too few leases", |report| report.checked.leases -= 1),
+        ("too many undecided histories", |report| {
+            (report.checked.keys_checked, report.checked.undecided) = (99, 1)
         }),
         ("a finding", |report| {
             report.findings.push("it lost a write".to_owned())

@@ -22,7 +22,7 @@ use quorate_testkit::timestamp_load::TimestampLoad;
 use quorate_types::NodeId;
 use tokio::time::sleep;
 
-use crate::LONG;
+use crate::LONG_TIMEOUT;
 use crate::cluster::{Cluster, Environment, bandwidth_limit_unavailable, clock_library};
 use crate::proxy::Proxy;
 use crate::report::{Checked, Report};
@@ -32,15 +32,14 @@ use crate::schedule::{FaultKind, Schedule, Step};
 const ROUNDS_PER_CLUSTER: u64 = 10;
 /// The number of responses that each API must give after the faults have healed.
 const RESPONSES_AFTER_HEALING: u64 = 100;
-/// The number of data nodes, and of the channels that they hold.
-const NODES: usize = 3;
+const DATA_NODES: usize = 3;
+/// The number of shards of the data nodes' collection. Each shard is one channel.
 const SHARDS: u32 = 6;
 /// The step limit of the linearizability search for one key.
 const STEPS_MAX: usize = 2_000_000;
 /// The number of violations reported for each checker. The rest are mostly their consequences.
 const VIOLATIONS_SHOWN: usize = 5;
 
-/// The options of a run.
 pub(crate) struct Options<'a> {
     pub(crate) program: &'a Path,
     pub(crate) seed: u64,
@@ -50,7 +49,7 @@ pub(crate) struct Options<'a> {
     pub(crate) duration: Duration,
     /// The kinds of fault to inject. There must be at least one.
     pub(crate) kinds: &'a [FaultKind],
-    /// The etcd clients use a proxy, only one replica fails at a time, and no call may fail.
+    /// If true, the etcd clients use a proxy, only one replica fails at a time, and no call may fail.
     pub(crate) through_proxy: bool,
 }
 
@@ -91,8 +90,8 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
         report.missing.push(format!("a slow network: {why}"));
     }
     let mut schedule = if options.through_proxy {
-        kinds.retain(|kind| *kind != FaultKind::Blackout);
-        Schedule::new(options.seed, &kinds).without_pairs()
+        kinds.retain(|kind| *kind != FaultKind::AllLosePower);
+        Schedule::new(options.seed, &kinds).one_fault_at_a_time()
     } else {
         Schedule::new(options.seed, &kinds)
     };
@@ -107,7 +106,7 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
         let ended = on_cluster(options.program, *replicas, async |cluster| {
             *report.clusters.entry(*replicas).or_default() += 1;
             cluster.group().start()?;
-            cluster.group().wait_until_formed(LONG).await?;
+            cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
             for _ in 0..ROUNDS_PER_CLUSTER {
                 if is_over(&report) {
                     break;
@@ -168,7 +167,7 @@ async fn round(
         writers: 3,
         readers: 2,
         pause: Duration::from_millis(10),
-        deadline: LONG,
+        deadline: LONG_TIMEOUT,
         ..LoadOptions::default()
     };
     let load = Load::start(&seeds, load_options).await?;
@@ -188,10 +187,10 @@ async fn round(
     let endpoints = proxy
         .as_ref()
         .map_or(&seeds[..], |proxy| slice::from_ref(&proxy.address));
-    let etcd = EtcdLoad::start(endpoints, etcd_options, LONG).await?;
+    let etcd = EtcdLoad::start(endpoints, etcd_options, LONG_TIMEOUT).await?;
     let clients = [connect(&seeds)?, connect(&seeds)?];
     let timestamps = TimestampLoad::start(&clients, [1, 100]);
-    let data_nodes = DataNodes::start(&clients, &format!("channels{}", report.rounds), SHARDS, NODES).await?;
+    let data_nodes = DataNodes::start(&clients, &format!("channels{}", report.rounds), SHARDS, DATA_NODES).await?;
 
     for step in steps {
         for fault in &step.faults {
@@ -207,19 +206,20 @@ async fn round(
         sleep(Duration::from_millis(step.hold_ms)).await;
         report.findings.extend(cluster.heal()?);
         if options.through_proxy {
-            cluster.group().wait_until_formed(LONG).await?;
+            cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
         }
         sleep(Duration::from_millis(step.rest_ms)).await;
     }
-    cluster.group().wait_until_formed(LONG).await?;
-    load.progress(RESPONSES_AFTER_HEALING, LONG).await?;
-    etcd.progress(RESPONSES_AFTER_HEALING, LONG).await?;
-    timestamps.progress(RESPONSES_AFTER_HEALING, LONG).await?;
-    data_nodes.wait_until_assigned(LONG).await?;
+    cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
+    load.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
+    etcd.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
+    timestamps.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
+    data_nodes.wait_until_assigned(LONG_TIMEOUT).await?;
 
     let stats = timestamps.stats();
     drop(timestamps);
-    report.checked.timestamps += stats.answers;
+    let timestamp_responses = stats.answers;
+    report.checked.timestamps += timestamp_responses;
     report.findings.extend(stats.violations);
     let (acquisitions, violations) = data_nodes.finish().await?;
     report.checked.acquisitions += acquisitions;
@@ -241,14 +241,14 @@ async fn round(
     client.ready().await?;
     let members = client.members();
     let nodes: Vec<NodeId> = members.iter().map(|member| NodeId(member.node_id)).collect();
-    wait_until_converged(&client, &nodes, LONG).await?;
+    wait_until_converged(&client, &nodes, LONG_TIMEOUT).await?;
     client.close().await;
     other.close().await;
     Ok(())
 }
 
 fn connect(seeds: &[String]) -> Result<Client, KitError> {
-    Ok(Client::builder(seeds.to_vec()).deadline(LONG).connect()?)
+    Ok(Client::builder(seeds.to_vec()).deadline(LONG_TIMEOUT).connect()?)
 }
 
 /// Saves a record that shows a violation next to the replicas' logs.
@@ -261,8 +261,9 @@ fn save_record(record: &impl std::fmt::Debug, path: &Path) {
 
 async fn check_load(load: Load, report: &mut Report, path: &Path) -> Result<(), KitError> {
     let before = report.findings.len();
-    let recorded = load.finish(LONG).await?;
+    let recorded = load.finish(LONG_TIMEOUT).await?;
     let record = &recorded.record;
+    // A write's `fate` is its outcome as the client saw it.
     let unknown = record
         .writes
         .iter()
@@ -293,8 +294,9 @@ async fn check_etcd(
     path: &Path,
 ) -> Result<(), KitError> {
     let before = report.findings.len();
-    let recorded = etcd.finish(LONG).await?;
+    let recorded = etcd.finish(LONG_TIMEOUT).await?;
     let record = &recorded.record;
+    // A call's `told` is its outcome as the client saw it.
     let count = |wanted: fn(&CallOutcome) -> bool| {
         record.calls.iter().filter(|call| wanted(&call.told)).count() as u64
     };
@@ -342,7 +344,7 @@ fn summarize<V: ToString>(violations: &[V]) -> Vec<String> {
 
 fn record_linearizability(verdicts: impl IntoIterator<Item = (String, Verdict)>, report: &mut Report) {
     for (key, verdict) in verdicts {
-        report.checked.searched += 1;
+        report.checked.keys_checked += 1;
         report.checked.undecided += u64::from(verdict == Verdict::Undecided);
         report.findings.extend(verdict.finding(&key));
     }

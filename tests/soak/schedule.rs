@@ -13,7 +13,6 @@ use rand::{RngExt, SeedableRng};
 /// The number of steps in one round of faults.
 const STEPS: usize = 6;
 
-/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FaultKind {
     Kill,
@@ -28,7 +27,7 @@ pub(crate) enum FaultKind {
     DiskError,
     ReadOnly,
     PowerCut,
-    Blackout,
+    AllLosePower,
     Restart,
     Replace,
 }
@@ -47,7 +46,7 @@ impl FaultKind {
         Self::DiskError,
         Self::ReadOnly,
         Self::PowerCut,
-        Self::Blackout,
+        Self::AllLosePower,
         Self::Restart,
         Self::Replace,
     ];
@@ -67,7 +66,7 @@ impl FaultKind {
             Self::DiskError => "disk-error",
             Self::ReadOnly => "read-only",
             Self::PowerCut => "power-cut",
-            Self::Blackout => "blackout",
+            Self::AllLosePower => "blackout",
             Self::Restart => "restart",
             Self::Replace => "replace",
         }
@@ -87,7 +86,7 @@ impl FaultKind {
             Self::DiskError => "disk fails under the running process",
             Self::ReadOnly => "file system turns read-only under the running process",
             Self::PowerCut => "power cut: unsynced data is lost",
-            Self::Blackout => "power cut of all replicas at once",
+            Self::AllLosePower => "power cut of all replicas at once",
             Self::Restart => "rolling restart",
             Self::Replace => "directory lost, member replaced",
         }
@@ -144,7 +143,6 @@ pub(crate) struct Step {
     pub(crate) rest_ms: u64,
 }
 
-/// A generator of fault steps.
 pub(crate) struct Schedule {
     rng: StdRng,
     kinds: Vec<FaultKind>,
@@ -163,12 +161,11 @@ impl Schedule {
         }
     }
 
-    pub(crate) fn without_pairs(mut self) -> Self {
+    pub(crate) fn one_fault_at_a_time(mut self) -> Self {
         self.has_pairs = false;
         self
     }
 
-    /// Generates the next round.
     pub(crate) fn round(&mut self) -> Vec<Step> {
         (0..STEPS).map(|_| self.step()).collect()
     }

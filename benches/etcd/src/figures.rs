@@ -14,7 +14,7 @@ use crate::cpu::micros_each;
 pub(crate) struct Sample {
     /// When it completed.
     pub(crate) at_ns: u64,
-    /// Its latency.
+    /// The latency of the call or event.
     pub(crate) took_ns: u64,
 }
 

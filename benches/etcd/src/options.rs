@@ -22,17 +22,20 @@ pub(crate) struct Options {
     /// Path of a quorate binary; without it, only etcd is measured.
     #[arg(long, value_name = "PATH")]
     pub(crate) quorate: Option<PathBuf>,
-    /// Operations to measure: put, txn, get, get-serializable, read-txn, txn-32, put-64k, list, keepalive, watch, kill.
+    /// Operations to measure: put, txn, get, get-serializable, read-txn, txn-32, put-64k, list, keepalive,
+    /// watch, kill.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "put,txn,get,get-serializable,keepalive,watch"
     )]
     pub(crate) ops: Vec<Op>,
-    /// Instead of --ops, measure ordinary workloads with a general-purpose gRPC client: all of them, or rows such as put:1,get:4.
+    /// Instead of --ops, measure ordinary workloads with a general-purpose gRPC client: all of them, or rows
+    /// such as put:1,get:4.
     #[arg(long, value_name = "OP:CLIENTS", value_delimiter = ',', num_args = 0.., conflicts_with_all = ["ops", "clients"])]
     pub(crate) ordinary: Option<Vec<Workload>>,
-    /// Instead of --ops, measure full lists, a prefix delete and a compaction of these numbers of keys, beside a small writer.
+    /// Instead of --ops, measure full lists, a prefix delete and a compaction of these numbers of keys,
+    /// beside a small writer.
     #[arg(long, value_name = "KEYS", value_delimiter = ',', conflicts_with_all = ["ops", "clients", "ordinary"])]
     pub(crate) bulk: Vec<usize>,
     /// Numbers of closed-loop clients; each client has one request in flight.
@@ -59,7 +62,6 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Validates the options.
     pub(crate) fn check(&self) -> Result<(), BenchError> {
         let reject = |what: String| Err(BenchError::Usage(what));
         if self.systems().is_empty() {
@@ -108,7 +110,6 @@ impl Options {
         }
     }
 
-    /// The binary of a system.
     pub(crate) fn program(&self, kind: SystemKind) -> Result<&Path, BenchError> {
         let program = match kind {
             SystemKind::Etcd => self.etcd.as_deref(),
@@ -119,11 +120,11 @@ impl Options {
 
     /// The systems to measure, in the order of the tables.
     pub(crate) fn systems(&self) -> Vec<SystemKind> {
-        let given = [
+        let candidates = [
             (SystemKind::Etcd, self.etcd.is_some()),
             (SystemKind::Quorate, self.quorate.is_some()),
         ];
-        given
+        candidates
             .into_iter()
             .filter_map(|(kind, is_given)| is_given.then_some(kind))
             .collect()
@@ -139,23 +140,23 @@ mod tests {
         // A file that always exists.
         let this = std::env::current_exe().expect("a path").display().to_string();
         let cases: &[(&str, &[&str], Option<&str>)] = &[
-            ("good", &["--quorate", &this], None),
-            ("ordinary", &["--ordinary", "--quorate", &this], None),
+            ("valid options", &["--quorate", &this], None),
+            ("bare --ordinary", &["--ordinary", "--quorate", &this], None),
             (
-                "no row",
+                "a workload with zero clients",
                 &["--quorate", &this, "--ordinary", "put:0"],
                 Some("--ordinary"),
             ),
             ("no keys", &["--quorate", &this, "--bulk", "0"], Some("--bulk")),
-            ("nothing", &[], Some("--etcd")),
-            ("no file", &["--etcd", "/no/such/etcd"], Some("--etcd")),
+            ("no system to measure", &[], Some("--etcd")),
+            ("missing binary", &["--etcd", "/no/such/etcd"], Some("--etcd")),
             (
                 "no rounds",
                 &["--quorate", &this, "--rounds", "0"],
                 Some("--rounds"),
             ),
             (
-                "no time",
+                "zero seconds",
                 &["--quorate", &this, "--seconds", "0"],
                 Some("--seconds"),
             ),

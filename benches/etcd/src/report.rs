@@ -19,7 +19,6 @@ const KILLS_HEAD: [&str; 10] = [
     "system", "client", "rounds", "gap p50", "gap max", "silence", "slowest", "failed", "puts", "late",
 ];
 
-/// A row of the table.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) workload: Workload,
@@ -43,7 +42,6 @@ pub(crate) struct Environment {
     pub(crate) uses_tonic: bool,
 }
 
-/// All results of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) environment: Environment,
@@ -82,7 +80,7 @@ impl Report {
         if !self.kills.is_empty() {
             let _ = writeln!(
                 text,
-                "\nthe leader killed under 1,000 puts per second: gap from the kill to the first answer, ms; medians of the longest\n\
+                "\nthe leader killed under 1,000 puts per second: gap from the kill to the first response, ms; medians of the longest\n\
                  silence and of the slowest put of each round"
             );
             let rows: Vec<Vec<String>> = self.kills.iter().map(kills_row).collect();
@@ -139,7 +137,7 @@ impl Report {
             .flatten()
     }
 
-    /// The geometric mean and the lowest of the ratios of the ordinary workloads, if all were measured.
+    /// The geometric mean and the minimum of the throughput ratios of [`ORDINARY`], if all were measured.
     fn ordinary(&self) -> Option<(f64, f64)> {
         let ratio = |workload: &Workload| {
             let mut rows = self.rows.iter();
@@ -205,8 +203,8 @@ fn kills_row(kills: &KillResults) -> Vec<String> {
         kills.rounds.to_string(),
         ms(gap.as_ref().map(|gap| gap.p50)),
         ms(gap.as_ref().map(|gap| gap.max)),
-        ms(kills.silence_ms().map(|of| of.p50)),
-        ms(kills.slowest_ms().map(|of| of.p50)),
+        ms(kills.silence_ms().map(|percentiles| percentiles.p50)),
+        ms(kills.slowest_ms().map(|percentiles| percentiles.p50)),
         kills.failed.to_string(),
         kills.puts.to_string(),
         kills.late.to_string(),
@@ -225,7 +223,7 @@ impl Environment {
             .iter()
             .map(|(kind, percent)| format!(", {} idle {percent:.1} % of a core", kind.name()));
         format!(
-            "{MEMBERS} members, {} B values, stretches of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
+            "{MEMBERS} members, {} B values, measurements of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
             self.value_bytes,
             self.seconds,
             self.cores,
@@ -274,8 +272,8 @@ mod tests {
                 ..Figures::default()
             },
         };
-        let mut alone = row(Op::Get, SystemKind::Quorate, 9.0);
-        alone.figures = Figures {
+        let mut without_etcd_row = row(Op::Get, SystemKind::Quorate, 9.0);
+        without_etcd_row.figures = Figures {
             failed: 2,
             first_failure: Some("Unavailable: gone".to_owned()),
             ..Figures::default()
@@ -294,7 +292,7 @@ mod tests {
             rows: vec![
                 row(Op::Put, SystemKind::Etcd, 5_000.0),
                 row(Op::Put, SystemKind::Quorate, 10_400.0),
-                alone,
+                without_etcd_row,
             ],
             kills: vec![KillResults {
                 rounds: 2,
@@ -338,14 +336,14 @@ put       64  etcd      5000      -  1.23  10.00  20.50     263      50       0
 put       64  quorate  10400  2.08x  1.23  10.00  20.50     263      50       0
 get       64  quorate      -      -     -      -      -       -       -       2
 
-the leader killed under 1,000 puts per second: gap from the kill to the first answer, ms; medians of the longest
+the leader killed under 1,000 puts per second: gap from the kill to the first response, ms; medians of the longest
 silence and of the slowest put of each round
 system   client    rounds  gap p50  gap max  silence  slowest  failed  puts  late
 quorate  follower       2      9.0     20.0        -        -       0   900     0
 
 quorate get 64: the first failure: Unavailable: gone
 
-3 members, 256 B values, stretches of 5 s; 2 cores, load 0.50 before and - after, quorate idle 1.0 % of a core; data on ext4; commit abc";
+3 members, 256 B values, measurements of 5 s; 2 cores, load 0.50 before and - after, quorate idle 1.0 % of a core; data on ext4; commit abc";
         assert_eq!(report().table(), want);
     }
 

@@ -17,13 +17,13 @@ use crate::plan::SystemKind;
 
 /// The number of members in each system.
 pub(crate) const MEMBERS: usize = 3;
-/// How long a system may take to settle, after the start and after a kill.
+/// How long a system may take to have a leader that all members follow, after the start and after a kill.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Half of etcd's default quota.
 const COMPACT_ABOVE_BYTES: i64 = 1 << 30;
-/// Members finish a compaction in the background.
+/// The pause after a compaction, which the members finish in the background.
 const AFTER_COMPACTION: Duration = Duration::from_secs(5);
 
 /// A running system. Dropping it kills its processes.
@@ -83,7 +83,6 @@ impl System {
         Ok(system)
     }
 
-    /// The members' client addresses.
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
@@ -127,7 +126,7 @@ impl System {
         Ok(settled.leader)
     }
 
-    /// Keeps a long run below the quota.
+    /// Compacts the history if the database is large, to keep a long run below the quota.
     pub(crate) async fn compact_if_large(&self) -> Result<(), BenchError> {
         let (endpoint, failed) = (&self.endpoints[0], BenchError::etcd("compact"));
         let status = endpoint.status().await.map_err(failed)?;
@@ -142,7 +141,6 @@ impl System {
         Ok(())
     }
 
-    /// Stops all members.
     pub(crate) async fn stop(self) {
         match self.processes {
             Processes::Etcd(members) => members.stop().await,

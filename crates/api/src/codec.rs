@@ -10,7 +10,7 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 /// The initial buffer size of a call in each direction. A buffer grows when a message needs more. With
-/// tonic's default of 8,192 bytes, a worker's session took 73 KB of the leader's memory instead of 52.
+/// tonic's default of 8,192 bytes, a worker's session took 73 KB of the leader's memory instead of 52 KB.
 const INITIAL_BUFFER_BYTES: usize = 512;
 /// Messages that are ready together are sent in one batch of up to this size, which is tonic's default.
 const BATCH_BYTES: usize = 32 * 1024;
@@ -48,8 +48,8 @@ where
     }
 }
 
-/// Sends messages that are already encoded, and decodes with a function. With it many methods share one copy
-/// of tonic's generic code, which otherwise is compiled for each pair of message types.
+/// Sends messages that are already encoded, and decodes with a function. This lets many methods share one
+/// copy of tonic's generic code, which otherwise is compiled for each pair of message types.
 #[derive(Debug)]
 pub struct BytesCodec<U>(pub fn(Bytes) -> Result<U, DecodeError>);
 

@@ -9,7 +9,7 @@
 //! - An id returned to no write means that a write was applied more often than it was acknowledged.
 //!
 //! Each acknowledged partition must also be listed with its id. A failed write may or may not have been
-//! applied, so it accounts for one unexplained id and for its own row.
+//! applied, so it may explain one such id, and its partition may be listed.
 //!
 //! For etcd, each key is put once, and the key's version shows how often the put was applied.
 
@@ -24,39 +24,39 @@ pub(crate) struct Anomalies {
     pub(crate) duplicated: u64,
 }
 
-/// An acknowledged write: the id that it returned, and the row that it created, if any.
+/// An acknowledged write: the id that it returned, and the partition that it created, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Acked {
     pub(crate) id: u64,
-    pub(crate) row: Option<String>,
+    pub(crate) partition: Option<String>,
 }
 
 /// The writes of a round, and the cluster's state afterwards.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) acked: Vec<Acked>,
-    /// The row of each failed write, or `None` if the write creates no row.
+    /// The partition of each failed write, or `None` if the write creates no partition.
     pub(crate) failed: Vec<Option<String>>,
     /// An id allocated before the first write.
     pub(crate) id_before: u64,
     /// An id allocated after the last write.
     pub(crate) id_after: u64,
-    /// The name and id of each row that the cluster lists.
+    /// The name and id of each partition that the cluster lists.
     pub(crate) listed: Vec<(String, u64)>,
 }
 
 impl History {
     pub(crate) fn check(&self) -> Anomalies {
-        let listed: BTreeMap<&str, u64> = self.listed.iter().map(|(row, id)| (row.as_str(), *id)).collect();
+        let listed: BTreeMap<&str, u64> = self.listed.iter().map(|(partition, id)| (partition.as_str(), *id)).collect();
         let mut returned = BTreeSet::new();
         let mut lost = 0;
         for write in &self.acked {
             let is_in_range = self.id_before < write.id && write.id < self.id_after;
             let is_unique = returned.insert(write.id);
             let is_listed = write
-                .row
+                .partition
                 .as_deref()
-                .is_none_or(|row| listed.get(row) == Some(&write.id));
+                .is_none_or(|partition| listed.get(partition) == Some(&write.id));
             lost += u64::from(!(is_in_range && is_unique && is_listed));
         }
         let allocated = self.id_after.saturating_sub(self.id_before).saturating_sub(1);
@@ -64,13 +64,13 @@ impl History {
             .range(self.id_before + 1..self.id_after.max(self.id_before + 1))
             .count()
             + self.failed.len();
-        let acked = self.acked.iter().filter_map(|write| write.row.as_deref());
+        let acked = self.acked.iter().filter_map(|write| write.partition.as_deref());
         let failed = self.failed.iter().filter_map(Option::as_deref);
         let expected: BTreeSet<&str> = acked.chain(failed).collect();
         let unexpected = self
             .listed
             .iter()
-            .filter(|(row, _)| !expected.contains(row.as_str()))
+            .filter(|(partition, _)| !expected.contains(partition.as_str()))
             .count() as u64;
         let repeated = (self.listed.len() - listed.len()) as u64;
         Anomalies {
@@ -103,9 +103,9 @@ mod tests {
     fn check_counts_lost_and_duplicated_writes() {
         struct Case<'a> {
             name: &'a str,
-            /// Id and row of acknowledged writes.
+            /// Id and partition of acknowledged writes.
             acked: &'a [(u64, &'a str)],
-            /// Rows of failed writes.
+            /// Partitions of failed writes.
             failed: &'a [&'a str],
             listed: &'a [(&'a str, u64)],
             want: (u64, u64),
@@ -113,14 +113,14 @@ mod tests {
         // Ids 10 and 14 were allocated before and after the round, so 11, 12 and 13 must be accounted for.
         let cases = [
             Case {
-                name: "all there once",
+                name: "every write applied once",
                 acked: &[(11, "a"), (12, ""), (13, "c")],
                 failed: &[],
                 listed: &[("a", 11), ("c", 13)],
                 want: (0, 0),
             },
             Case {
-                name: "in any order",
+                name: "writes acknowledged in any order",
                 acked: &[(13, "c"), (12, ""), (11, "a")],
                 failed: &[],
                 listed: &[("c", 13), ("a", 11)],
@@ -134,7 +134,7 @@ mod tests {
                 want: (0, 1),
             },
             Case {
-                name: "a failed write accounts for that id",
+                name: "a failed write explains an unreturned id",
                 acked: &[(11, ""), (13, "")],
                 failed: &[""],
                 listed: &[],
@@ -155,28 +155,28 @@ mod tests {
                 want: (1, 0),
             },
             Case {
-                name: "one lost and another duplicated",
+                name: "one write lost and another duplicated",
                 acked: &[(11, ""), (11, ""), (13, "")],
                 failed: &[],
                 listed: &[],
                 want: (1, 1),
             },
             Case {
-                name: "a row that is gone",
+                name: "a partition that is gone",
                 acked: &[(11, "a"), (12, ""), (13, "c")],
                 failed: &[],
                 listed: &[("a", 11)],
                 want: (1, 0),
             },
             Case {
-                name: "a row under another id",
+                name: "a partition under another id",
                 acked: &[(11, "a"), (12, ""), (13, "")],
                 failed: &[],
                 listed: &[("a", 12)],
                 want: (1, 0),
             },
             Case {
-                name: "a row that no write created",
+                name: "a partition that no write created",
                 acked: &[(11, ""), (12, ""), (13, "")],
                 failed: &[],
                 listed: &[("x", 13)],
@@ -190,7 +190,7 @@ mod tests {
                 want: (1, 0),
             },
         ];
-        let row = |row: &str| (!row.is_empty()).then(|| row.to_owned());
+        let partition = |partition: &str| (!partition.is_empty()).then(|| partition.to_owned());
         for case in cases {
             let history = History {
                 acked: case
@@ -198,16 +198,16 @@ mod tests {
                     .iter()
                     .map(|(id, name)| Acked {
                         id: *id,
-                        row: row(name),
+                        partition: partition(name),
                     })
                     .collect(),
-                failed: case.failed.iter().map(|name| row(name)).collect(),
+                failed: case.failed.iter().map(|name| partition(name)).collect(),
                 id_before: 10,
                 id_after: 14,
                 listed: case
                     .listed
                     .iter()
-                    .map(|(row, id)| ((*row).to_owned(), *id))
+                    .map(|(partition, id)| ((*partition).to_owned(), *id))
                     .collect(),
             };
             let (lost, duplicated) = case.want;
@@ -229,11 +229,11 @@ mod tests {
     fn key_versions_reveal_lost_and_duplicated_puts() {
         type Case<'a> = (&'a str, &'a [&'a str], &'a [(&'a str, i64)], (u64, u64));
         let cases: &[Case] = &[
-            ("all there once", &["a", "b"], &[("a", 1), ("b", 1)], (0, 0)),
+            ("every write applied once", &["a", "b"], &[("a", 1), ("b", 1)], (0, 0)),
             ("lost", &["a", "b"], &[("b", 1)], (1, 0)),
             ("duplicated twice", &["a"], &[("a", 3)], (0, 2)),
             (
-                "an unacknowledged one may be there",
+                "an unacknowledged key may exist",
                 &["a"],
                 &[("a", 1), ("b", 1)],
                 (0, 0),

@@ -1,4 +1,4 @@
-//! The faults that are injected at the leader, and how the client's gap is measured for each.
+//! The faults that are injected at the leader, and how the client's write outage (gap) is measured for each.
 
 use std::fmt;
 use std::str::FromStr;

@@ -109,9 +109,9 @@ fn file_system_of(mounts: &str, directory: &Path) -> Option<String> {
         let mut fields = line.split(' ').skip(1);
         Some((fields.next()?, fields.next()?))
     });
-    let holding = fields.filter(|(point, _)| directory.starts_with(point));
+    let containing = fields.filter(|(point, _)| directory.starts_with(point));
     // The longest mount point wins. Of two mounts at the same point, the later one wins.
-    let (_, kind) = holding.max_by_key(|(point, _)| point.len())?;
+    let (_, kind) = containing.max_by_key(|(point, _)| point.len())?;
     Some(kind.to_owned())
 }
 

@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn sum_adds_all_series_of_a_metric() {
-        let page = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n# HELP quorate_free Works.\n# TYPE quorate_free gauge\n\
+        let page = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n# HELP quorate_free Help.\n# TYPE quorate_free gauge\n\
                     quorate_free{kind=\"a\"} 3\nquorate_free{kind=\"b c\"} 4\nquorate_freedom 7\nquorate_term 2\n# EOF\n";
         let metrics = Metrics(page.to_owned());
         for (name, want) in [("quorate_free", 7.0), ("quorate_term", 2.0), ("quorate", 0.0)] {

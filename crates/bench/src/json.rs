@@ -21,7 +21,7 @@ fn line(result: &FaultResult, environment: &Environment) -> Value {
     let phases = result
         .phases_ms
         .iter()
-        .map(|(name, of)| (name.clone(), of.json()));
+        .map(|(name, percentiles)| (name.clone(), percentiles.json()));
     json!({
         "system": result.system,
         "fault": result.fault,

@@ -243,7 +243,7 @@ mod tests {
             async move {
                 tokio::task::yield_now().await;
                 if sequence % 7 == 3 {
-                    Err("a seventh".to_owned())
+                    Err("planned failure".to_owned())
                 } else {
                     Ok(sequence)
                 }
@@ -254,12 +254,12 @@ mod tests {
 
     #[tokio::test]
     async fn every_write_that_was_due_is_in_the_records() {
-        let open = OpenLoop::start(Arc::new(Echo), Duration::from_micros(100)).expect("a thread");
-        let ended = open
+        let load = OpenLoop::start(Arc::new(Echo), Duration::from_micros(100)).expect("a thread");
+        let ended = load
             .wait_for(|records| (records.writes().len() >= 50).then_some(()))
             .await;
         assert_eq!(ended, Some(()));
-        let records = open.finish().await.expect("all joined");
+        let records = load.finish().await.expect("all joined");
         let mut sequences: Vec<u64> = records.writes().iter().map(|write| write.sequence).collect();
         sequences.sort_unstable();
         assert!(
@@ -276,7 +276,7 @@ mod tests {
         assert!(
             records
                 .failed()
-                .all(|(sequence, why)| sequence % 7 == 3 && why == "a seventh")
+                .all(|(sequence, why)| sequence % 7 == 3 && why == "planned failure")
         );
         assert!(records.writes().iter().all(|write| write.sent_ns >= write.due_ns));
         assert!(

@@ -24,9 +24,9 @@ pub struct Options {
     pub profile: Option<String>,
     /// The directory for data and logs, which is kept afterwards. `None` uses a temporary directory.
     pub directory: Option<PathBuf>,
-    /// Objects to create in the catalog before the first round: half are collections, half their partitions.
+    /// Objects to create in the catalog before the first round: half collections, half partitions.
     pub objects: u64,
-    /// Megabytes of rows to create before the first round.
+    /// Megabytes of filler data to create before the first round, to make the state large.
     pub ballast_mb: u64,
     /// An etcd binary to run the same faults against.
     pub compare_etcd: Option<PathBuf>,

@@ -67,18 +67,18 @@ mod tests {
         let hundred: Vec<u64> = (1..=100).rev().collect();
         type Case<'a> = (&'a str, &'a [u64], Option<[f64; 4]>);
         let cases: &[Case] = &[
-            ("none", &[], None),
-            ("one", &[7], Some([7.0, 7.0, 7.0, 7.0])),
+            ("no values", &[], None),
+            ("one value", &[7], Some([7.0, 7.0, 7.0, 7.0])),
             (
-                "two: the median is the lower",
+                "two values: the median is the lower",
                 &[9, 3],
                 Some([3.0, 9.0, 9.0, 9.0]),
             ),
-            ("three", &[1, 2, 9], Some([2.0, 9.0, 9.0, 9.0])),
-            ("a hundred", &hundred, Some([50.0, 90.0, 99.0, 100.0])),
+            ("three values", &[1, 2, 9], Some([2.0, 9.0, 9.0, 9.0])),
+            ("a hundred values", &hundred, Some([50.0, 90.0, 99.0, 100.0])),
         ];
         for (name, values, want) in cases {
-            let got = Percentiles::of_ns(&ms(values)).map(|of| [of.p50, of.p90, of.p99, of.max]);
+            let got = Percentiles::of_ns(&ms(values)).map(|ms| [ms.p50, ms.p90, ms.p99, ms.max]);
             assert_eq!(&got, want, "{name}");
         }
     }

@@ -37,13 +37,13 @@ pub(crate) fn summary(rounds: &[Steps]) -> Vec<(String, Percentiles)> {
             names.push(name);
         }
     }
-    let of = |name: &str| {
+    let percentiles_of = |name: &str| {
         let steps = rounds.iter().flatten().filter(|(step, _)| step == name);
         Percentiles::of_ns(&steps.map(|(_, ns)| *ns).collect::<Vec<u64>>())
     };
     let mut all: Vec<(String, Percentiles)> = names
         .into_iter()
-        .filter_map(|name| Some((name.to_owned(), of(name)?)))
+        .filter_map(|name| Some((name.to_owned(), percentiles_of(name)?)))
         .collect();
     all.sort_by(|(_, a), (_, b)| a.p50.total_cmp(&b.p50));
     all
@@ -86,7 +86,7 @@ mod tests {
         ];
         let got: Vec<(String, f64)> = summary(&rounds)
             .into_iter()
-            .map(|(name, of)| (name, of.p50))
+            .map(|(name, percentiles)| (name, percentiles.p50))
             .collect();
         assert_eq!(got, [("detected".to_owned(), 1.0), ("elected".to_owned(), 7.0)]);
     }

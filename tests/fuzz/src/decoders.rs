@@ -21,16 +21,16 @@ pub fn entry(data: &[u8]) {
         }
     }
     let image = machine.image();
-    if let Err(damage) = image.audit() {
-        panic!("the state is inconsistent: {damage}");
+    if let Err(inconsistency) = image.audit() {
+        panic!("the state is inconsistent: {inconsistency}");
     }
     let records = image.snapshot_records().map(Ok::<_, Infallible>);
-    let again = Machine::restore(records).expect("its own snapshot can be read");
+    let again = Machine::restore(records).expect("the machine's snapshot is readable");
     assert_eq!(again.digest(), machine.digest(), "the restored state differs");
 }
 
-/// Decodes the input as each type that an envelope can hold, and checks that decoded values survive a round
-/// trip.
+/// Decodes the input as each type that is stored in an envelope (a format byte and a message, which `seal`
+/// writes and `open` reads), and checks that decoded values survive a round trip.
 pub fn envelope(data: &[u8]) {
     fn round_trip<T: Small + PartialEq>(data: &[u8]) {
         if let Ok(value) = T::open(data) {

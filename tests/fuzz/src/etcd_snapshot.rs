@@ -1,4 +1,4 @@
-//! The reader of etcd's snapshot files.
+//! A fuzz target for the reader of etcd's snapshot files.
 
 use std::convert::Infallible;
 use std::io::Cursor;

@@ -12,7 +12,6 @@ use crate::generate_kv::{kv_command, kv_lease_command};
 use crate::naive;
 use crate::naive_catalog::catalog_command;
 
-/// The size of a seed in bytes.
 const SEED_BYTES: usize = 4;
 /// Seeds beyond this number are ignored.
 const COMMANDS_MAX: usize = 100;

@@ -12,7 +12,7 @@
 //! | [`request`] | raw messages to any method of either API, on a replica's client port |
 //! | [`peer`] | the same on the peer port |
 //! | [`config`] | the configuration file |
-//! | [`laws`] | seeds of log entries, whose state must be consistent |
+//! | [`laws`] | random seeds that generate log entries; the resulting state must be consistent |
 //! | [`keys`] | seeds of etcd transactions, checked against a naive model |
 //! | [`catalog`] | seeds of catalog commands, checked against a naive model |
 
@@ -41,7 +41,7 @@ pub use replica::{peer, request};
 /// A fuzz target, which takes arbitrary bytes and panics if it finds a bug.
 pub type Target = fn(&[u8]);
 
-/// Every target by its name.
+/// Every target, with its name.
 pub const TARGETS: [(&str, Target); 10] = [
     ("catalog", catalog),
     ("config", config),

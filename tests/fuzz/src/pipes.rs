@@ -42,24 +42,24 @@ impl Network for Pipes {
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        let (dialled, accepts) = mpsc::channel(BACKLOG);
+        let (sender, incoming) = mpsc::channel(BACKLOG);
         let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        listeners.insert(address.to_owned(), dialled);
+        listeners.insert(address.to_owned(), sender);
         let address = address.to_owned();
-        Box::pin(async { Ok(Listener::new(Accepting { accepts, address })) })
+        Box::pin(async { Ok(Listener::new(PipeListener { incoming, address })) })
     }
 }
 
-struct Accepting {
-    accepts: mpsc::Receiver<DuplexStream>,
+struct PipeListener {
+    incoming: mpsc::Receiver<DuplexStream>,
     address: String,
 }
 
-impl Listen for Accepting {
+impl Listen for PipeListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
-            let dialled = self.accepts.recv().await;
-            dialled
+            let connection = self.incoming.recv().await;
+            connection
                 .map(Stream::new)
                 .ok_or_else(|| io::ErrorKind::NotConnected.into())
         })

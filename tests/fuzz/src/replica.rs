@@ -24,7 +24,6 @@ use crate::pipes::Pipes;
 const CLIENTS: &str = "127.0.0.1:1";
 const PEERS: &str = "127.0.0.1:2";
 const LIVENESS: &str = "127.0.0.1:3";
-/// The maximum number of calls for one input.
 const CALLS_MAX: usize = 8;
 /// The maximum number of responses read from one call, because some streams never end.
 const RESPONSES_MAX: usize = 4;
@@ -122,7 +121,7 @@ async fn start(network: &Arc<dyn Network>) -> Coordinator {
         .bind("127.0.0.1")
         .store(Arc::new(store))
         .network(Arc::clone(network))
-        .clock(Arc::new(Paused(Instant::now())))
+        .clock(Arc::new(PausedClock(Instant::now())))
         .drain_timeout(TIMEOUT)
         .start();
     started.await.expect("the replica starts")
@@ -154,7 +153,7 @@ async fn send_call(channel: Channel, path: PathAndQuery, metadata: MetadataMap, 
     let messages: Vec<Bytes> = messages.into_iter().map(Bytes::copy_from_slice).collect();
     let mut request = Request::new(tokio_stream::iter(messages));
     *request.metadata_mut() = metadata;
-    let Ok(Ok(responses)) = timeout(TIMEOUT, client.streaming(request, path, Raw)).await else {
+    let Ok(Ok(responses)) = timeout(TIMEOUT, client.streaming(request, path, RawCodec)).await else {
         return;
     };
     let mut responses = responses.into_inner();
@@ -166,9 +165,9 @@ async fn send_call(channel: Channel, path: PathAndQuery, metadata: MetadataMap, 
 }
 
 /// A clock that follows the runtime's paused time.
-struct Paused(Instant);
+struct PausedClock(Instant);
 
-impl Clock for Paused {
+impl Clock for PausedClock {
     fn unix_ms(&self) -> u64 {
         1_767_225_600_000 + self.monotonic_ns() / 1_000_000
     }
@@ -180,9 +179,9 @@ impl Clock for Paused {
 
 /// A codec that passes message bytes through unchanged.
 #[derive(Debug, Clone, Copy)]
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -197,7 +196,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -207,7 +206,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -1,5 +1,5 @@
-//! Copies of the replicas' disks, started on other hosts beside the cluster, and address hints that point at
-//! them.
+//! Starts stale copies of the replicas on other hosts, and checks that no copy joins the cluster. Peers also
+//! get false address hints that point at the copies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,13 @@ use super::FaultInjector;
 use crate::network::{SimNetwork, listed};
 use crate::wall_clock::SimClock;
 
-/// The host of each replica's copy.
 const HOSTS: [&str; 5] = ["copy0", "copy1", "copy2", "copy3", "copy4"];
 /// The time between taking the copies and starting them, after which every peer knows that they are old.
 const AGE: Duration = Duration::from_secs(3);
 /// How often the wrong hint moves to another host.
 const HINT_EVERY: Duration = Duration::from_secs(2);
 
-const DRILL: &str = "copies of all disks start under other addresses";
+const NEW_ADDRESSES: &str = "copies of all disks start under other addresses";
 const CLONES: &str = "copies of all disks start with the originals' configuration";
 
 /// Takes the copies once, and keeps them running until the end.
@@ -64,7 +63,7 @@ impl FaultInjector {
     }
 
     fn start_copies(&mut self, sim: &mut turmoil::Sim<'_>, disks: Vec<MemoryDisk>) {
-        // Only the peers can detect a clone, so clones need a run in which the peers stay up.
+        // A clone keeps the original's addresses. Only peers can detect that, so they must stay up.
         let is_clone = self.targets.breaks_only_liveness;
         let originals: Vec<_> = self.targets.hosts.iter().map(|target| target.name).collect();
         let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };
@@ -101,7 +100,7 @@ impl FaultInjector {
                 }
             });
         }
-        let what = if is_clone { CLONES } else { DRILL };
+        let what = if is_clone { CLONES } else { NEW_ADDRESSES };
         self.count(what);
         self.note(sim, what);
     }

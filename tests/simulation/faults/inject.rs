@@ -7,12 +7,12 @@ use rand::RngExt;
 
 use super::{CONGESTED_BYTES_PER_SECOND, FaultInjector, FaultKind, SLOW, WIPED};
 
-/// The largest forward jump of a clock. Log time follows a clock that is ahead, and then stalls until the
+/// The largest forward jump of a clock. The log's timestamps follow that clock, and then stall until the
 /// other clocks catch up.
 const CLOCK_AHEAD_MS: i64 = 1_500;
 const CLOCK_BEHIND_MS: i64 = 10_000;
 
-/// The lowest roll that selects a liveness link fault.
+/// The lowest random roll (0 to 99) that selects a fault of the liveness (crash detection) links.
 const LINKS: u32 = 67;
 /// The lowest roll that selects a congested link.
 const CONGESTION: u32 = 58;
@@ -45,8 +45,8 @@ impl FaultInjector {
             self.rng.random_range(0..100)
         };
         let (what, fault) = match roll {
-            // About as long as the failure detector's threshold, so that a leader returns before, during or
-            // after its replacement.
+            // The silence lasts about as long as the failure detector's threshold, so that a leader returns
+            // before, during or after its replacement.
             0..=7 if !skips_network_faults => {
                 for other in self.others(host, false) {
                     sim.hold(name, other);
@@ -79,7 +79,7 @@ impl FaultInjector {
                 (format!("{name} is asked to stop"), FaultKind::Stopping(host))
             }
             44..=55 if !skips_network_faults => {
-                // Some are so short that only a few messages are lost.
+                // Some partitions are so short that only a few messages are lost.
                 if self.rng.random_range(0..4) == 0 {
                     until = now + Duration::from_millis(self.rng.random_range(1..20));
                 }

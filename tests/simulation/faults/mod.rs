@@ -31,7 +31,7 @@ const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
-/// The counter of power losses of all replicas at once. Each replica gets a [`FaultKind::PowerLost`].
+/// The name under which a power loss of all replicas is counted. Each gets a [`FaultKind::PowerLost`].
 const BLACKOUT: &str = "power cut of all replicas at once";
 /// The name under which a wiped volume is counted. It comes with a [`FaultKind::Killed`].
 const WIPED: &str = "volume lost";
@@ -55,7 +55,6 @@ pub(crate) struct Targets {
     pub(crate) has_slow_period: bool,
 }
 
-/// One replica.
 pub(crate) struct Target {
     pub(crate) name: &'static str,
     pub(crate) disk: MemoryDisk,
@@ -92,7 +91,7 @@ enum FaultKind {
     Slow,
     /// One replica's calls to its peers share a link with little bandwidth.
     Congested,
-    /// Liveness links are silent or are refused.
+    /// Liveness links, over which replicas detect each other's crashes, are silent or are refused.
     Links,
     /// The disk does not respond until the fault ends.
     Stalled(usize),
@@ -220,7 +219,6 @@ impl FaultInjector {
         self.next = now + Duration::from_millis(self.rng.random_range(200..pause_max_ms));
     }
 
-    /// Returns all replicas' disks.
     pub(crate) fn disks(&self) -> impl Iterator<Item = &MemoryDisk> {
         self.targets.hosts.iter().map(|target| &target.disk)
     }
@@ -252,6 +250,7 @@ impl FaultInjector {
         self.targets.hosts.iter().position(|target| target.name == leader)
     }
 
+    /// Picks the host for a fault, with a bias towards the leader.
     fn pick(&mut self) -> usize {
         let leader = self.leader();
         let any = self.rng.random_range(0..self.targets.hosts.len());

@@ -1,5 +1,5 @@
-//! Network faults: partitions in one or both directions, and liveness links that fall silent or give false
-//! evidence.
+//! Network faults: partitions in one or both directions, and liveness (crash detection) links that fall
+//! silent, or are refused as if the process had crashed.
 
 use rand::RngExt;
 
@@ -16,9 +16,9 @@ impl FaultInjector {
         }
     }
 
-    /// A partition only delays the bytes of such a link, as retransmission does. The simulator never resends
-    /// a lost segment, so one direction would stay dead while the other works, which TCP does not allow.
-    /// Replicas ping in both directions and reconnect, but a client may pause for hours.
+    /// On a client's link, a partition only delays the bytes, as retransmission does. The simulator never
+    /// resends a lost segment, so one direction would stay dead while the other works, which TCP does not
+    /// allow. Replicas ping in both directions and reconnect, but a client may pause for hours.
     fn is_client_link(&self, one: &str, other: &str) -> bool {
         self.targets
             .clients

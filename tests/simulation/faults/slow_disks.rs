@@ -10,16 +10,15 @@ use rand::RngExt;
 
 use super::{FaultInjector, FaultKind};
 
-/// Several election timeouts of the `lan` profile.
+/// The extra latency of each sync, which is several election timeouts of the `lan` profile.
 const SYNC_MS: Range<u64> = 500..700;
 /// The period lasts for this many syncs: a few for an election, and more for the writes after it.
 const SYNCS: u32 = 16;
 /// A write must be acknowledged within this many syncs of the period's end.
 const LAST_SYNCS: u32 = 5;
-/// Candidates with different logs can cost an election each.
+/// The most elections allowed after the leader is killed. Each candidate with a stale log can lose one.
 const ELECTIONS_AFTER_KILL_MAX: u64 = 3;
 
-/// A slow period in progress.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SlowPeriod {
     sync: Duration,

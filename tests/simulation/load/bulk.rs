@@ -1,5 +1,5 @@
-//! An etcd client that compacts constantly, and reads responses large enough to be budgeted and sent in
-//! chunks.
+//! An etcd client that compacts constantly, and reads responses so large that the server limits their memory
+//! and sends them in chunks.
 //!
 //! It reads at the revision of its own write, so a late write with an unknown outcome cannot change what it
 //! must see.
@@ -88,11 +88,11 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
             context.violation(format!("{what} at revision {revision} is wrong"));
         }
     };
-    let is_written = |rows: &[KeyValue]| {
-        let is_same = |(index, row): (usize, &KeyValue)| {
-            row.key == key(index) && row.value == value && row.mod_revision == revision
+    let is_written = |pairs: &[KeyValue]| {
+        let is_same = |(index, kv): (usize, &KeyValue)| {
+            kv.key == key(index) && kv.value == value && kv.mod_revision == revision
         };
-        rows.len() == KEYS && rows.iter().enumerate().all(is_same)
+        pairs.len() == KEYS && pairs.iter().enumerate().all(is_same)
     };
     let all = |revision| RangeRequest {
         key: "bulk/".into(),
@@ -109,11 +109,11 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
         Err(status) if status.code() != Code::OutOfRange => return Err(status),
         compacted => check("a list before the compaction", compacted.is_err()),
     }
-    let (mut stream, mut rows) = (reader.range_stream(all(revision)).await?.into_inner(), Vec::new());
+    let (mut stream, mut pairs) = (reader.range_stream(all(revision)).await?.into_inner(), Vec::new());
     while let Some(message) = stream.message().await? {
-        rows.extend(message.range_response.unwrap_or_default().kvs);
+        pairs.extend(message.range_response.unwrap_or_default().kvs);
     }
-    check("a streamed list", is_written(&rows));
+    check("a streamed list", is_written(&pairs));
 
     let delete = DeleteRangeRequest {
         key: "bulk/".into(),
@@ -122,11 +122,11 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
     };
     let deleted = reader.delete_range(delete).await?.into_inner();
     // A late request of an earlier round may have replaced or deleted the keys.
-    let is_replaced = deleted.prev_kvs.iter().all(|row| row.mod_revision > revision);
-    let is_whole = deleted.prev_kvs.len() as i64 == deleted.deleted;
+    let is_replaced = deleted.prev_kvs.iter().all(|kv| kv.mod_revision > revision);
+    let is_complete = deleted.prev_kvs.len() as i64 == deleted.deleted;
     check(
         "the previous values",
-        is_whole && (is_replaced || is_written(&deleted.prev_kvs)),
+        is_complete && (is_replaced || is_written(&deleted.prev_kvs)),
     );
     Ok(())
 }

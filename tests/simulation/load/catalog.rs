@@ -1,5 +1,6 @@
-//! Catalog clients. They create and drop names, increment counters, rename collections, allocate ids and
-//! timestamps, check their reads, and occasionally request a leadership transfer.
+//! Catalog clients. They create and drop partitions ("names"), increment counters in collection properties,
+//! rename collections, allocate ids and timestamps, check their reads, and occasionally request a leadership
+//! transfer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +57,7 @@ pub(crate) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
         oracle: context.oracle,
         serial: 0,
         counter: 0,
-        own: Vec::new(),
+        own_names: Vec::new(),
         renamed: None,
     };
     while let Err(error) = actor
@@ -103,13 +104,11 @@ struct CatalogClient {
     client: Client,
     number: usize,
     oracle: Oracle,
-    /// The sequence number for names that this client creates.
     serial: u64,
     /// The number of the current counter. After an unknown outcome the client starts a new counter, because
     /// the old write may still be applied at any time.
     counter: u64,
-    /// The names that this client knows to exist.
-    own: Vec<String>,
+    own_names: Vec<String>,
     /// The collection that this client renames repeatedly: its number, and how often it has been renamed.
     renamed: Option<(u64, u64)>,
 }
@@ -175,17 +174,17 @@ impl CatalogClient {
         let outcome = self.client.root().create_partition(request).await;
         if outcome.is_ok() {
             self.oracle.created(&name);
-            self.own.push(name.clone());
+            self.own_names.push(name.clone());
         }
         self.record_outcome(&format!("create {name}"), &outcome)
     }
 
     async fn drop_one(&mut self) -> bool {
-        if self.own.is_empty() {
+        if self.own_names.is_empty() {
             return true;
         }
-        let choice = entropy::random_u64() % self.own.len() as u64;
-        let name = self.own.swap_remove(usize::try_from(choice).unwrap_or(0));
+        let choice = entropy::random_u64() % self.own_names.len() as u64;
+        let name = self.own_names.swap_remove(usize::try_from(choice).unwrap_or(0));
         self.oracle.begin_drop(&name);
         let request = v1::DropPartitionRequest {
             collection: COLLECTION.to_owned(),
@@ -243,7 +242,7 @@ impl CatalogClient {
 
     async fn allocate(&self) -> bool {
         let count = 1 + entropy::random_u64() % 5;
-        // Allocate either with a dedicated write, or with one that all callers of this client share.
+        // `allocate` sends a dedicated write. `take` shares one write among all callers of this client.
         let outcome = match count % 2 {
             0 => self.client.ids().allocate(count).await,
             _ => self.client.ids().take(count).await,
@@ -257,12 +256,12 @@ impl CatalogClient {
 
     async fn take_timestamps(&self) -> bool {
         let count = 1 + u32::try_from(entropy::random_u64() % 1_000).unwrap_or(0);
-        let floor = self.oracle.invariants(|all| all.timestamps.floor());
+        let lower_bound = self.oracle.invariants(|all| all.timestamps.floor());
         let outcome = self.client.timestamps().take(count).await;
         if let Ok(taken) = &outcome {
             let result = self
                 .oracle
-                .invariants(|all| all.timestamps.record(floor, taken.clone()));
+                .invariants(|all| all.timestamps.record(lower_bound, taken.clone()));
             self.oracle.check(result);
         }
         let first = outcome.as_ref().ok().map(|taken| taken.start);

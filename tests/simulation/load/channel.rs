@@ -57,8 +57,8 @@ pub(super) struct Channel {
     pub(super) client: Client,
     pub(super) oracle: Oracle,
     pub(super) fence: Fence,
-    /// The node's previous session.
-    pub(super) former: Option<Fence>,
+    /// The session id and epoch of the node's previous session. `fence` has those of the current session.
+    pub(super) previous_fence: Option<Fence>,
     pub(super) collection: u64,
     pub(super) shard: u32,
 }
@@ -85,8 +85,8 @@ impl Channel {
                 ..Default::default()
             }),
         };
-        let open = self.client.data().get_recovery_info(request).await?.open;
-        for segment in &open {
+        let unflushed = self.client.data().get_recovery_info(request).await?.open;
+        for segment in &unflushed {
             let rows = segment.rows_assigned.saturating_sub(segment.rows);
             if rows > 0 {
                 self.write(segment, rows).await?;
@@ -120,8 +120,8 @@ impl Channel {
     async fn report_with_stale_epoch(&self, segment: &v1::Segment) -> Result<(), Error> {
         let mut fence = self.fence;
         fence.epoch.0 -= 1;
-        let fence = match self.former {
-            Some(former) if entropy::random_u64().is_multiple_of(2) => former,
+        let fence = match self.previous_fence {
+            Some(previous_fence) if entropy::random_u64().is_multiple_of(2) => previous_fence,
             _ => fence,
         };
         let id = self.client.ids().take(1).await?.start;
@@ -171,7 +171,6 @@ fn saved(segment: &v1::Segment, binlog: Option<(u64, u64)>) -> v1::SavedSegment 
     }
 }
 
-/// A binlog of inserted rows.
 pub(super) fn binlog(id: u64, rows: u64) -> v1::Binlog {
     v1::Binlog {
         id,

@@ -20,7 +20,6 @@ const SHARDS: u32 = 2;
 const PARTITIONS_MAX: usize = 3;
 /// How long the owner keeps making changes after the faults have ended.
 const CHANGES_AFTER_FAULTS: Duration = Duration::from_secs(1);
-/// The interval between checks for completion.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Fewer row reports than this mean that the run tested too little.
 const REPORTS_MIN: usize = 10;
@@ -250,13 +249,13 @@ impl Owner {
             .invariants(|all| access(all.rows.entry(self.collection).or_default()))
     }
 
-    /// Describes what is still unfinished. Once nothing is, checks the rows and returns `None`.
+    /// Describes what is still unfinished. If everything is finished, checks the rows and returns `None`.
     async fn unfinished(&self) -> Result<Option<String>, Error> {
         use v1::SegmentState::{Flushed, Flushing, Growing, Sealed};
         self.flush().await?;
-        let open = self.segments(&[Growing, Sealed, Flushing]).await?;
-        if !open.is_empty() {
-            return Ok(Some(format!("{} segments are not flushed", open.len())));
+        let unflushed = self.segments(&[Growing, Sealed, Flushing]).await?;
+        if !unflushed.is_empty() {
+            return Ok(Some(format!("{} segments are not flushed", unflushed.len())));
         }
         let request = v1::GetLoadStateRequest {
             collection: COLLECTION.to_owned(),
@@ -271,8 +270,8 @@ impl Owner {
             collection: COLLECTION.to_owned(),
             ..Default::default()
         };
-        let built = self.client.indexes().get_index_statistics(request).await?;
-        let unbuilt = built
+        let statistics = self.client.indexes().get_index_statistics(request).await?;
+        let unbuilt = statistics
             .indexes
             .iter()
             .find(|index| index.state() != v1::IndexState::Finished);

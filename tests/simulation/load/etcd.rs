@@ -46,6 +46,7 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
     let verdicts = recorded.verdicts(STEPS_MAX).into_iter();
     violations.extend(verdicts.filter_map(|(key, verdict)| verdict.finding(&key)));
 
+    // `told` is the outcome that the client saw.
     let calls = recorded.record.calls.iter();
     let succeeded = calls
         .filter(|call| matches!(call.told, CallOutcome::Answered(_)))

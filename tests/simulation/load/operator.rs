@@ -50,9 +50,9 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
     let voters = members.iter().filter(|member| member.voter).count();
     let all = context.seeds.len();
     if (voters, members.len()) != (all, all) {
-        let of = members.len();
+        let member_count = members.len();
         context.violation(format!(
-            "long after the faults {voters} of {of} members vote; there are {all} replicas"
+            "long after the faults {voters} of {member_count} members vote; there are {all} replicas"
         ));
     }
     client.close().await;

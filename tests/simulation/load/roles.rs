@@ -1,4 +1,5 @@
-//! A candidate for a role, which releases it, transfers it or crashes at random times.
+//! A candidate for a role (a leased, exclusive lock). At random times it transfers or revokes the role, or
+//! crashes.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
     client.close().await;
 }
 
-/// Never returns.
+/// Campaigns for the role, and again after each simulated crash. Never returns.
 async fn campaign(number: usize, client: &Client, context: &ClientContext) {
     let name = format!("candidate{number}");
     loop {
@@ -65,7 +66,7 @@ async fn campaign(number: usize, client: &Client, context: &ClientContext) {
     }
 }
 
-/// Records the candidate's grants, and releases each one when it must.
+/// Records the candidate's grants, and releases a grant as soon as it is no longer active.
 async fn follow(name: &str, candidate: &Candidate, context: &ClientContext) {
     let mut states = candidate.state();
     loop {

@@ -40,19 +40,18 @@ pub(super) async fn run(name: &str, context: &ClientContext) {
             sleep(between_ms(1, 500)).await;
         }
     }
-    let due = context.oracle.invariants(|all| all.watched.known());
+    let latest = context.oracle.invariants(|all| all.watched.known());
     watcher.watch_for(DELIVERY_TIMEOUT).await;
     let known = watcher.known;
-    if known < due {
+    if known < latest {
         context.violation(format!(
-            "{name} did not receive revision {due} in time; it is at {known}"
+            "{name} did not receive revision {latest} in time; it is at {known}"
         ));
     }
     watcher.client.close().await;
 }
 
 impl Watcher<'_> {
-    /// Watches for `duration`.
     async fn watch_for(&mut self, duration: Duration) {
         let _ = timeout(duration, self.listen()).await;
         self.context

@@ -25,9 +25,8 @@ const KINDS: [v1::WorkerKind; 3] = [
 const TTL: Duration = Duration::from_secs(3);
 /// How long a worker waits for its drain to complete.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// One in this many assignments fails.
 const FAIL_ONE_IN: u64 = 30;
-/// Returns when the workers stop, which is after the clients that wait for their results.
+/// Returns the time at which the workers stop. They outlive the clients that wait for their results.
 fn stop_time() -> Duration {
     phases::load_until() + Duration::from_millis(500)
 }
@@ -39,14 +38,14 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
 /// Runs one worker, and restarts it whenever its simulated process ends.
 async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext) {
     let name = format!("{kind:?}-{number}");
-    let mut former = None;
+    let mut previous_fence = None;
     while now() < stop_time() {
         let process = async {
             let client = context.client(CALL_TIMEOUT)?;
             let process = Arc::new(WorkerProcess {
                 client: client.clone(),
                 oracle: context.oracle.clone(),
-                former,
+                previous_fence,
                 fence: OnceLock::new(),
                 has_ended: AtomicBool::new(false),
                 consumers: Consumers::default(),
@@ -56,7 +55,7 @@ async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext
             ended
         };
         match process.await {
-            Ok(fence) => former = Some(fence),
+            Ok(fence) => previous_fence = Some(fence),
             Err(error) => context.note(&format!("{name} does not start: {}", one_line(&error))),
         }
     }
@@ -66,8 +65,8 @@ async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext
 struct WorkerProcess {
     client: Client,
     oracle: Oracle,
-    former: Option<Fence>,
-    /// Set by the first assignment.
+    previous_fence: Option<Fence>,
+    /// This session's id and epoch, set by the first assignment.
     fence: OnceLock<Fence>,
     /// Whether the simulated process has ended. Its late callbacks are ignored.
     has_ended: AtomicBool,
@@ -80,16 +79,16 @@ async fn run_process(
     context: &ClientContext,
     process: &Arc<WorkerProcess>,
 ) -> Result<Fence, Error> {
-    let (taking, leaving) = (Arc::clone(process), Arc::clone(process));
+    let (for_assign, for_revoke) = (Arc::clone(process), Arc::clone(process));
     let worker = Worker::builder(&process.client, kind, name, format!("{name}:1"))
         .ttl(TTL)
         .on_assign(move |work, fence| {
-            let process = Arc::clone(&taking);
-            async move { process.take(&work, fence).await }
+            let process = Arc::clone(&for_assign);
+            async move { process.on_assign(&work, fence).await }
         })
         .on_revoke(move |work| {
-            let process = Arc::clone(&leaving);
-            async move { process.leave(&work).await }
+            let process = Arc::clone(&for_revoke);
+            async move { process.on_revoke(&work).await }
         })
         .start()
         .await?;
@@ -143,7 +142,7 @@ impl WorkerProcess {
         self.has_ended.load(Ordering::Relaxed)
     }
 
-    async fn take(self: Arc<Self>, assignment: &v1::Assignment, fence: Fence) -> Result<Taken, HandlerError> {
+    async fn on_assign(self: Arc<Self>, assignment: &v1::Assignment, fence: Fence) -> Result<Taken, HandlerError> {
         let work = assignment.work.unwrap_or_default();
         if self.has_ended() {
             return Err("the process has ended".into());
@@ -161,7 +160,7 @@ impl WorkerProcess {
                 client: self.client.clone(),
                 oracle: self.oracle.clone(),
                 fence,
-                former: self.former,
+                previous_fence: self.previous_fence,
                 collection: work.collection_id,
                 shard: work.shard,
             });
@@ -173,7 +172,7 @@ impl WorkerProcess {
         }
         if fails {
             self.consumers.end(work.collection_id, work.shard);
-            return Err("on purpose".into());
+            return Err("a simulated failure".into());
         }
         Ok(match work.kind() {
             v1::WorkKind::IndexTask => Taken::Built(v1::BuiltIndex {
@@ -184,7 +183,7 @@ impl WorkerProcess {
         })
     }
 
-    async fn leave(self: Arc<Self>, assignment: &v1::Assignment) {
+    async fn on_revoke(self: Arc<Self>, assignment: &v1::Assignment) {
         let work = assignment.work.unwrap_or_default();
         if work.kind() == v1::WorkKind::DataChannel {
             self.consumers.end(work.collection_id, work.shard);

@@ -34,7 +34,7 @@ const PREFIX: Bytes = Bytes::from_static(b"bulk/");
 const PREFIX_END: Bytes = Bytes::from_static(b"bulk0");
 pub(crate) const VALUE_BYTES: usize = 100;
 const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
-/// etcd's default limit.
+/// etcd's default limit on the operations in one transaction.
 const PUTS_PER_TXN: usize = 128;
 const FILLERS: usize = 16;
 const LISTS: usize = 4;
@@ -112,7 +112,7 @@ async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     })
 }
 
-/// Runs `work` concurrently with the writer, which continues for `at_least` this long.
+/// Runs `work` concurrently with the writer, which keeps running until `at_least` has elapsed.
 async fn step(
     system: &System,
     name: &str,
@@ -156,7 +156,7 @@ fn whole_prefix() -> RangeRequest {
     }
 }
 
-/// The term, and the number of keys.
+/// Returns the Raft term and the number of keys.
 async fn count(mut client: KvClient<Channel>) -> Result<(u64, i64), Status> {
     let request = RangeRequest {
         count_only: true,

@@ -11,7 +11,7 @@ use crate::plan::SystemKind;
 
 const STEPS: [&str; 3] = ["lists", "delete", "compaction"];
 
-/// One step of one round.
+/// The duration of one bulk operation, and the longest wait of a concurrent writer of small keys.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Step {
     pub(super) took: Duration,

@@ -7,7 +7,6 @@ use crate::plan::SystemKind;
 /// The members whose addresses the client is given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Endpoints {
-    /// All three.
     All,
     /// One follower, which survives the kill.
     Follower,
@@ -20,7 +19,6 @@ impl Endpoints {
     )]
     pub(super) const BOTH: [Self; 2] = [Self::All, Self::Follower];
 
-    /// The name used in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::All => "all three",
@@ -35,7 +33,9 @@ pub(crate) struct KillResults {
     pub(crate) kind: SystemKind,
     pub(crate) known_endpoints: Endpoints,
     pub(crate) rounds: u32,
+    /// For each round, the time from the kill to the first acknowledgement of a put sent after it.
     pub(crate) gaps_ns: Vec<u64>,
+    /// For each round, the longest time between two acknowledgements.
     pub(crate) silences_ns: Vec<u64>,
     pub(crate) slowest_ns: Vec<u64>,
     /// Rounds in which the system did not recover from the kill in time.

@@ -25,7 +25,7 @@ const WARM_UP_PUTS: usize = 500;
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A round counts as unrecovered if no put is acknowledged for this long after the kill.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the measurement continues after recovery, to catch a second silence.
+/// How long the measurement continues after recovery, to catch a second outage.
 const TAIL: Duration = Duration::from_millis(500);
 /// The timeout of a put, such as a real program would set.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -158,7 +158,8 @@ mod tests {
     fn round_records_gap_slowest_put_and_failures() {
         let mut records = Records::default();
         let ms = 1_000_000;
-        // The kill lasts from 100 to 101. One put was in flight, and one failed.
+        // The kill lasts from 100 to 101 ms, and the gap (outage) ends at 130 ms. One put was in flight, and
+        // one failed.
         for (sent, at) in [
             (98, Some(99)),
             (99, Some(400)),

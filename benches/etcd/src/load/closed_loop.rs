@@ -111,7 +111,7 @@ mod tests {
     impl Caller for FlakyCaller {
         async fn call(&mut self, iteration: usize) -> Result<(), Status> {
             match iteration {
-                2 => Err(Status::unavailable("the third")),
+                2 => Err(Status::unavailable("the third call fails")),
                 4 => std::future::pending().await,
                 _ => Ok(()),
             }

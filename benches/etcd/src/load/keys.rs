@@ -10,9 +10,7 @@ use quorate_bench::BenchError;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-/// The number of keys.
 const KEYS: usize = 10_000;
-/// Bytes of a value.
 pub(crate) const VALUE_BYTES: usize = 256;
 /// The step from a client's key to its next. It is coprime with `KEYS`, so every key is visited.
 const STRIDE: usize = 7_919;
@@ -37,7 +35,6 @@ pub(super) fn listed_range(client: usize, iteration: usize) -> (Bytes, Bytes) {
     (prefix, end.into())
 }
 
-/// A value of [`VALUE_BYTES`] bytes.
 pub(super) fn value() -> Bytes {
     Bytes::from(vec![b'v'; VALUE_BYTES])
 }

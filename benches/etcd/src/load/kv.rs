@@ -129,11 +129,11 @@ mod tests {
     #[test]
     fn connections_are_divided_among_clients() {
         let cases: &[(&str, usize, usize, &[char])] = &[
-            ("one client uses all", 0, 1, &['a', 'b', 'c']),
-            ("the first of two", 0, 2, &['a', 'c']),
-            ("the second of two", 1, 2, &['b']),
-            ("as many as connections", 2, 3, &['c']),
-            ("more than connections", 4, 9, &['b']),
+            ("one client uses all connections", 0, 1, &['a', 'b', 'c']),
+            ("the first of two clients", 0, 2, &['a', 'c']),
+            ("the second of two clients", 1, 2, &['b']),
+            ("as many clients as connections", 2, 3, &['c']),
+            ("more clients than connections", 4, 9, &['b']),
         ];
         for (name, number, clients, want) in cases {
             assert_eq!(

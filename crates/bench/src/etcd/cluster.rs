@@ -38,7 +38,7 @@ pub(crate) struct EtcdCluster {
 }
 
 impl EtcdCluster {
-    /// Starts the members and waits until they have settled.
+    /// Starts the members and waits until all of them follow one leader and have caught up with it.
     pub(crate) async fn start(
         program: &Path,
         timing: Timing,

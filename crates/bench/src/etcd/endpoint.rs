@@ -95,7 +95,7 @@ async fn check_settled(endpoints: &[Endpoint]) -> Result<Leadership, String> {
     settled_leader(&statuses)
 }
 
-/// The error says why the cluster has not settled.
+/// Returns the leader if the cluster has settled, or else the reason why it has not.
 fn settled_leader(statuses: &[StatusResponse]) -> Result<Leadership, String> {
     let leader = statuses
         .iter()
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn system_is_settled_when_all_members_follow_one_leader() {
-        // Member, leader, term, applied.
+        // Each status is (member id, leader id, term, applied index).
         type Case<'a> = (&'a str, &'a [(u64, u64, u64, u64)], Result<usize, &'a str>);
         let cases: &[Case] = &[
             (
@@ -150,7 +150,7 @@ mod tests {
                 Err("member m2 does not"),
             ),
             (
-                "one lags",
+                "a follower lags",
                 &[(1, 1, 5, 900), (2, 1, 5, 700), (3, 1, 5, 900)],
                 Err("member m1 has"),
             ),

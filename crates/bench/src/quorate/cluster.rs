@@ -20,7 +20,6 @@ use crate::open_loop::Target;
 use crate::record::Records;
 use crate::system::{Leadership, System};
 
-/// The system's name in reports.
 pub(crate) const NAME: &str = "quorate";
 /// How long a new cluster may take to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,14 +37,13 @@ pub(crate) struct QuorateCluster {
     cluster: Cluster,
     /// The client for preparing and checking rounds, and for status requests.
     control: Client,
-    /// The client whose gaps are measured. It has its own connections.
+    /// The client whose write outages are measured. It has its own connections.
     measured: Client,
     writes: Writes,
     rounds: AtomicU64,
     round: Mutex<Option<Round>>,
 }
 
-/// The round in progress.
 #[derive(Debug, Clone)]
 struct Round {
     layout: Layout,
@@ -88,7 +86,6 @@ impl QuorateCluster {
         self.cluster.seeds()
     }
 
-    /// The process ids of the running replicas.
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
         self.cluster.processes().iter().filter_map(Process::pid)
     }
@@ -99,8 +96,8 @@ impl QuorateCluster {
     }
 
     /// Returns the leader if the cluster has settled, or else the reason why it has not. All replicas must
-    /// have applied `goal`, which is set to the leader's commit index when a leader is first seen.
-    async fn check_settled(&self, goal: &mut Option<u64>) -> Result<Leadership, String> {
+    /// have applied `target_index`, which is set to the leader's commit index when a leader is first seen.
+    async fn check_settled(&self, target_index: &mut Option<u64>) -> Result<Leadership, String> {
         let client = self.control.with_deadline(STATUS_TIMEOUT);
         let mut statuses = Vec::new();
         for process in self.cluster.processes() {
@@ -118,24 +115,24 @@ impl QuorateCluster {
             |status: &v1::StatusResponse| status.topology.as_ref().map_or(0, |topology| topology.term);
         let (term, node) = (
             term_of(&statuses[leader]),
-            statuses[leader].topology.as_ref().map(|of| of.node_id),
+            statuses[leader].topology.as_ref().map(|topology| topology.node_id),
         );
-        let goal = *goal.get_or_insert(statuses[leader].committed_index);
+        let target_index = *target_index.get_or_insert(statuses[leader].committed_index);
         for status in &statuses {
             let name = &status.name;
             let known_leader = status
                 .topology
                 .as_ref()
                 .and_then(|topology| topology.leader.as_ref())
-                .map(|of| of.node_id);
+                .map(|leader| leader.node_id);
             if term_of(status) != term || known_leader != node {
                 return Err(format!(
                     "replica {name} does not follow the leader of term {term}"
                 ));
             }
-            if status.applied_index < goal {
+            if status.applied_index < target_index {
                 return Err(format!(
-                    "replica {name} has applied {} of {goal}",
+                    "replica {name} has applied {} of {target_index}",
                     status.applied_index
                 ));
             }
@@ -147,9 +144,9 @@ impl QuorateCluster {
     }
 
     async fn settled(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
-        let (started, mut goal) = (Instant::now(), None);
+        let (started, mut target_index) = (Instant::now(), None);
         loop {
-            let why = match self.check_settled(&mut goal).await {
+            let why = match self.check_settled(&mut target_index).await {
                 Ok(leadership) => return Ok(leadership),
                 Err(why) => why,
             };
@@ -250,7 +247,7 @@ impl QuorateCluster {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // The round is still valid without steps. The table shows those of the other rounds.
+        // The round is still valid without steps. The report then shows the steps of the other rounds.
         Ok(Vec::new())
     }
 

@@ -77,7 +77,7 @@ impl Layout {
     pub(super) fn history(&self, records: &Records, ids: (u64, u64), listed: Vec<(String, u64)>) -> History {
         let acked = records.acked().map(|(sequence, id)| Acked {
             id,
-            row: self.row(sequence),
+            partition: self.row(sequence),
         });
         History {
             acked: acked.collect(),
