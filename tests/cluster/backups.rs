@@ -16,7 +16,7 @@ use quorate_client::v1;
 use serde_json::Value;
 
 use crate::disaster::{json, kill_all, path_text, replica_list, restore};
-use crate::support::{LONG, TestCluster, channel, create_collection};
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_from_each_release_restores_completely() {
@@ -46,14 +46,14 @@ async fn check_release(release: &str) {
         assert_eq!(restored["content_digest"], recorded["content_digest"]);
         process.start().unwrap();
     }
-    cluster.ready(LONG).await.unwrap();
+    cluster.ready(LONG_TIMEOUT).await.unwrap();
 
     let client = cluster.client().unwrap();
-    let alias = v1::DescribeCollectionRequest {
+    let by_alias = v1::DescribeCollectionRequest {
         name: "library".to_owned(),
         ..Default::default()
     };
-    let described = client.root().describe_collection(alias).await.unwrap();
+    let described = client.root().describe_collection(by_alias).await.unwrap();
     assert_eq!(described.collection.unwrap().name, "books");
     create_collection(&client, "written_by_a_later_build", 1).await;
     client.close().await;

@@ -1,10 +1,10 @@
-//! Entries that take longer to apply than an election timeout.
+//! Log entries that take longer to apply than an election timeout must not cause an election.
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
-use crate::support::{LONG, STALL, TestCluster, run_with_stable_leader};
+use crate::support::{LONG_TIMEOUT, STALL, TestCluster, run_with_stable_leader};
 
 const BATCHES: i64 = 40;
 const KEYS_PER_BATCH: i64 = 2_500;
@@ -31,8 +31,8 @@ fn a_large_delete_and_compaction_depose_no_leader() {
             };
             keys.txn(txn).await.unwrap();
         }
-        let load = cluster.load("beside").await;
-        load.progress(100, LONG).await.unwrap();
+        let load = cluster.load("bulk").await;
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let before = cluster.leader_term().await;
 
         let delete = DeleteRangeRequest {
@@ -47,7 +47,7 @@ fn a_large_delete_and_compaction_depose_no_leader() {
         let compaction = CompactionRequest { revision, physical };
         keys.compact(compaction).await.unwrap();
 
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let after = cluster.leader_term().await;
         stable.unchanged(before, after, "during the bulk work");
         cluster.check_load_without_failures(load).await;

@@ -1,13 +1,13 @@
-//! A proxy's catalog cache stays current while leaders are killed.
+//! A client's catalog cache stays current while leaders are killed.
 
 use quorate_client::v1;
 
-use crate::support::{LONG, TestCluster, create_collection, wait_for_exit};
+use crate::support::{LONG_TIMEOUT, TestCluster, create_collection, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
     let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
-    let client = cluster.client().unwrap().with_deadline(LONG);
+    let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
     let (root, catalog) = (client.root(), client.catalog());
     catalog.refresh().await.unwrap();
     for round in 0..4 {
@@ -18,7 +18,7 @@ async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
             create_collection(&client, &name, 1).await;
             let revision = catalog.refresh().await.unwrap();
             assert!(catalog.status().revision >= revision);
-            let known = catalog.collection("", &name).unwrap().expect("it was created");
+            let known = catalog.collection("", &name).unwrap().expect("it is cached");
             let drop = v1::DropCollectionRequest {
                 name: name.clone(),
                 ..Default::default()

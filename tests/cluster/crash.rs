@@ -5,20 +5,20 @@ use std::time::Duration;
 use quorate_client::{SessionState, v1};
 use quorate_local::State;
 
-use crate::support::{LONG, STALL, STALL_LAN, TestCluster, kill, run_with_stable_leader, wait_for_exit};
+use crate::support::{LONG_TIMEOUT, STALL, STALL_LAN, TestCluster, kill, run_with_stable_leader, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("killed").await;
-    load.progress(200, LONG).await.unwrap();
+    load.progress(200, LONG_TIMEOUT).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
         kill(leader).await;
-        load.progress(150, LONG).await.unwrap();
+        load.progress(150, LONG_TIMEOUT).await.unwrap();
         assert_ne!(cluster.leader().await.node(), leader.node());
         cluster.restart(leader).await;
-        load.progress(50, LONG).await.unwrap();
+        load.progress(50, LONG_TIMEOUT).await.unwrap();
     }
     cluster.check_load_without_failures(load).await;
 }
@@ -28,11 +28,11 @@ fn kill_9_of_a_follower_is_not_noticed() {
     run_with_stable_leader(STALL, async |stable| {
         let cluster = TestCluster::start(3).await;
         let load = cluster.load("follower").await;
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let before = cluster.leader_term().await;
         for follower in cluster.followers().await {
             kill(follower).await;
-            load.progress(100, LONG).await.unwrap();
+            load.progress(100, LONG_TIMEOUT).await.unwrap();
             cluster.restart(follower).await;
         }
         let after = cluster.leader_term().await;
@@ -46,18 +46,18 @@ fn kill_9_of_a_follower_is_not_noticed() {
 async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
     let cluster = TestCluster::start(5).await;
     let load = cluster.load("five").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     let leader = cluster.leader().await;
     let other = cluster.followers().await[0];
     leader.kill().unwrap();
     other.kill().unwrap();
-    load.progress(150, LONG).await.unwrap();
+    load.progress(150, LONG_TIMEOUT).await.unwrap();
     for process in [leader, other] {
         wait_for_exit(process).await;
         process.start().unwrap();
     }
-    cluster.ready(LONG).await.unwrap();
-    load.progress(50, LONG).await.unwrap();
+    cluster.ready(LONG_TIMEOUT).await.unwrap();
+    load.progress(50, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
 }
 
@@ -66,7 +66,7 @@ async fn single_replica_keeps_acknowledged_writes_across_crashes() {
     let cluster = TestCluster::start(1).await;
     let load = cluster.load("single").await;
     for _ in 0..3 {
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let only = &cluster.processes()[0];
         kill(only).await;
         cluster.restart(only).await;
@@ -74,20 +74,20 @@ async fn single_replica_keeps_acknowledged_writes_across_crashes() {
     cluster.check_load_without_failures(load).await;
 }
 
-/// Calls that hang at the paused leader must be retried elsewhere, and it must do no harm when it resumes.
+/// Calls that hang at the paused leader must be retried elsewhere, and its resumption must do no harm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_leader_is_replaced_and_resumes_harmlessly() {
     let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
     let load = cluster.load("paused").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
         leader.pause().unwrap();
-        load.progress(150, LONG).await.unwrap();
+        load.progress(150, LONG_TIMEOUT).await.unwrap();
         assert_ne!(cluster.leader().await.node(), leader.node());
         leader.resume().unwrap();
-        cluster.ready(LONG).await.unwrap();
-        load.progress(50, LONG).await.unwrap();
+        cluster.ready(LONG_TIMEOUT).await.unwrap();
+        load.progress(50, LONG_TIMEOUT).await.unwrap();
     }
     cluster.check_load_without_failures(load).await;
 }
@@ -98,15 +98,15 @@ fn a_follower_that_hangs_is_not_noticed() {
     run_with_stable_leader(STALL_LAN, async |stable| {
         let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
         let load = cluster.load("hanging").await;
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let before = cluster.leader_term().await;
         let follower = cluster.followers().await[0];
         follower.pause().unwrap();
-        load.progress(400, LONG).await.unwrap();
+        load.progress(400, LONG_TIMEOUT).await.unwrap();
         assert_eq!(follower.state(), State::Paused);
         follower.resume().unwrap();
         let after = cluster.leader_term().await;
-        load.progress(50, LONG).await.unwrap();
+        load.progress(50, LONG_TIMEOUT).await.unwrap();
         stable.unchanged(before, after, "after a follower failed");
         cluster.check_load_without_failures(load).await;
     });
@@ -117,7 +117,7 @@ async fn all_replicas_crash_at_once_and_recover() {
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("all").await;
     for _ in 0..2 {
-        load.progress(150, LONG).await.unwrap();
+        load.progress(150, LONG_TIMEOUT).await.unwrap();
         for process in cluster.processes() {
             process.kill().unwrap();
         }
@@ -125,9 +125,9 @@ async fn all_replicas_crash_at_once_and_recover() {
             wait_for_exit(process).await;
             process.start().unwrap();
         }
-        cluster.ready(LONG).await.unwrap();
+        cluster.ready(LONG_TIMEOUT).await.unwrap();
     }
-    load.progress(50, LONG).await.unwrap();
+    load.progress(50, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
 }
 

@@ -43,7 +43,7 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
     assert!(ran.unwrap().success(), "{}", archive.display());
 }
 
-/// Takes frequent snapshots and keeps a short log, so that an archive contains both.
+/// Takes frequent snapshots and keeps a short log, so that an archive has a snapshot and a log.
 fn frequent_snapshots(plan: Plan) -> Plan {
     ["--snapshot-every", "20", "--snapshot-keep", "5"]
         .into_iter()
@@ -65,7 +65,7 @@ async fn fill(cluster: &TestCluster, client: &Client) {
         ..Default::default()
     };
     client.query().load_collection(load).await.unwrap();
-    // Only the token counter is kept: a candidate would expire, and change the content.
+    // Campaign for a role to advance its fencing token. Then resign, as an expiry would change the digest.
     let candidate = client.roles().campaign("db", "a").start().await.unwrap();
     let mut states = candidate.state();
     states.wait_for(|state| state.grant().is_some()).await.unwrap();
@@ -174,5 +174,5 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
         client.close().await;
         count += 1;
     }
-    assert!(count > 0, "there are archives");
+    assert!(count > 0, "no archive was found");
 }

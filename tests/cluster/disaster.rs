@@ -10,9 +10,8 @@ use quorate_client::{Client, v1};
 use quorate_local::Process;
 use serde_json::Value;
 
-use crate::support::{LONG, PROGRAM, TestCluster, content_digest, kill, terminate, until, wait_for_exit};
+use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, content_digest, kill, terminate, until, wait_for_exit};
 
-/// Runs `quorate` to completion.
 fn quorate(arguments: &[&str]) -> Output {
     let mut command = Command::new(PROGRAM);
     command
@@ -104,14 +103,14 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let file = directory.path().join("backup.snap");
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("backup").await;
-    load.progress(150, LONG).await.unwrap();
+    load.progress(150, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
     create_database(&client, "acknowledged_before").await;
     // Any replica can serve a backup.
     let follower = cluster.followers().await[0].client_address();
     let saved = json(&["snapshot", "save", path_text(&file), "--seeds", &follower]);
     create_database(&client, "acknowledged_after").await;
-    load.progress(50, LONG).await.unwrap();
+    load.progress(50, LONG_TIMEOUT).await.unwrap();
     client.close().await;
     cluster.check_load(load).await;
     drop(cluster);
@@ -131,12 +130,12 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
         assert_eq!(restored["content_digest"], found["content_digest"]);
         clusters.push(restored["cluster_id"].clone());
     }
-    assert!(clusters.iter().all(|one| *one == clusters[0]), "{clusters:?}");
+    assert!(clusters.iter().all(|id| *id == clusters[0]), "{clusters:?}");
     assert_ne!(clusters[0], found["cluster_id"]);
     for process in other.processes() {
         process.start().unwrap();
     }
-    other.ready(LONG).await.unwrap();
+    other.ready(LONG_TIMEOUT).await.unwrap();
     other.assert_converged().await;
     let client = other.client().unwrap();
     for process in other.processes() {
@@ -155,10 +154,10 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     client.close().await;
     // The restored cluster is fully functional: it serves load, and survives a leader crash and restart.
     let load = other.load("restored").await;
-    load.progress(50, LONG).await.unwrap();
+    load.progress(50, LONG_TIMEOUT).await.unwrap();
     let leader = other.leader().await;
     kill(leader).await;
-    load.progress(50, LONG).await.unwrap();
+    load.progress(50, LONG_TIMEOUT).await.unwrap();
     other.restart(leader).await;
     other.check_load(load).await;
 }
@@ -247,7 +246,7 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         );
         fs::remove_dir_all(&copy).unwrap();
     }
-    // The log ends either where it did before, or one entry later.
+    // The log ends either where it did before, or one entry later if the recovery completed.
     let (first, last) = (ends.first().unwrap(), ends.last().unwrap());
     assert!(ends.len() == 2 && last - first == 1, "{ends:?}");
 }
@@ -262,7 +261,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     })
     .await;
     let load = cluster.load("recover").await;
-    load.progress(150, LONG).await.unwrap();
+    load.progress(150, LONG_TIMEOUT).await.unwrap();
     cluster.check_load(load).await;
     let followers = cluster.followers().await;
     let (survivor, old_member) = (followers[0], followers[1]);
@@ -280,7 +279,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     for process in cluster
         .processes()
         .iter()
-        .filter(|one| one.node() != survivor.node())
+        .filter(|other| other.node() != survivor.node())
     {
         // One of the directories was renamed above.
         let _ = fs::remove_dir_all(process.data_dir());
@@ -314,7 +313,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     let log = directory.path().join("log");
     let _single = SingleReplica::start(survivor, &log);
     let client = Client::builder([address.clone()])
-        .deadline(LONG)
+        .deadline(LONG_TIMEOUT)
         .connect()
         .unwrap();
     // This read returns only after all earlier entries are applied.

@@ -10,7 +10,7 @@ use quorate_local::Process;
 use crate::disaster::{
     create_database, expect_failure, has_database, json, kill_all, path_text, replica_list,
 };
-use crate::support::{LONG, TestCluster, test_dir, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, test_dir, until};
 
 /// The arguments of `quorate fork`, without `--yes`.
 fn fork<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Path) -> [&'a str; 9] {
@@ -53,9 +53,9 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
     }
     drop(original);
 
-    let drill = TestCluster::start(3).await;
-    kill_all(&drill).await;
-    for process in drill.processes() {
+    let forks = TestCluster::start(3).await;
+    kill_all(&forks).await;
+    for process in forks.processes() {
         fs::remove_dir_all(process.data_dir()).unwrap();
         fs::rename(volumes.path().join(process.name()), process.data_dir()).unwrap();
         process.start().unwrap();
@@ -66,17 +66,17 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
         })
         .await;
     }
-    let (source, replicas) = (drill.processes()[1].name(), replica_list(drill.processes()));
-    let running = drill.processes()[0].data_dir();
-    let stderr = expect_failure(1, &fork(source, drill.processes()[0].name(), &replicas, &running));
+    let (source, replicas) = (forks.processes()[1].name(), replica_list(forks.processes()));
+    let running = forks.processes()[0].data_dir();
+    let stderr = expect_failure(1, &fork(source, forks.processes()[0].name(), &replicas, &running));
     assert!(stderr.contains("is in use by process"), "{stderr}");
-    kill_all(&drill).await;
+    kill_all(&forks).await;
     // Discard the connections with which each copy checked its original address.
     for port in &original_ports {
         while port.accept().is_ok() {}
     }
 
-    for process in drill.processes() {
+    for process in forks.processes() {
         let (name, data_dir) = (process.name(), process.data_dir());
         let identity = fs::read(data_dir.join("IDENTITY")).unwrap();
         let rejected = |source, replicas, part: &str| {
@@ -105,24 +105,24 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
         let kept = Path::new(forked["kept"].as_str().unwrap());
         assert_eq!(fs::read(kept.join("IDENTITY")).unwrap(), identity);
     }
-    for process in drill.processes() {
+    for process in forks.processes() {
         process.start().unwrap();
     }
-    let client = Client::builder(drill.seeds()).deadline(LONG).connect().unwrap();
+    let client = Client::builder(forks.seeds()).deadline(LONG_TIMEOUT).connect().unwrap();
     client.ready().await.unwrap();
     until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
-    drill.assert_converged().await;
-    let status = json(&["status", "--seeds", &drill.seeds().join(",")]);
+    forks.assert_converged().await;
+    let status = json(&["status", "--seeds", &forks.seeds().join(",")]);
     assert_ne!(status["cluster_id"], original_id);
     assert!(has_database(&client, "copied").await);
-    create_database(&client, "drill").await;
+    create_database(&client, "after_fork").await;
     client.close().await;
     for port in &original_ports {
         assert!(port.accept().is_err(), "{:?} was dialled", port.local_addr());
     }
 
-    kill_all(&drill).await;
-    for process in drill.processes() {
+    kill_all(&forks).await;
+    for process in forks.processes() {
         let data_dir = process.data_dir();
         let again = fork(source, process.name(), &replicas, &data_dir);
         assert!(expect_failure(2, &[&again[..], &["--yes"]].concat()).contains("has been forked already"));

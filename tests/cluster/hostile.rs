@@ -8,10 +8,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::{LONG, STALL, TestCluster, run_with_stable_leader};
+use crate::support::{LONG_TIMEOUT, STALL, TestCluster, run_with_stable_leader};
 
 /// The number of connections to each port that stay open without completing a message.
-const SLOW: usize = 20;
+const SLOW_CONNECTIONS: usize = 20;
 
 fn ports(process: &Process) -> [String; 4] {
     [
@@ -82,12 +82,12 @@ fn garbage_on_every_port_while_the_cluster_serves() {
         let cluster = TestCluster::start(3).await;
         let before = cluster.leader_term().await;
         let load = cluster.load("hostile").await;
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
 
         let mut slow = Vec::new();
         for process in cluster.processes() {
             for address in ports(process) {
-                for byte in 0..SLOW {
+                for byte in 0..SLOW_CONNECTIONS {
                     let mut stream = TcpStream::connect(&address).await.unwrap();
                     // Send part of the HTTP/2 preface, or nothing.
                     stream
@@ -98,7 +98,7 @@ fn garbage_on_every_port_while_the_cluster_serves() {
                 }
             }
         }
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let garbage = garbage();
         for process in cluster.processes() {
             for address in ports(process) {
@@ -106,12 +106,12 @@ fn garbage_on_every_port_while_the_cluster_serves() {
                 futures_util::future::join_all(sent).await;
             }
         }
-        load.progress(100, LONG).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         // The replica must close connections that never complete a handshake.
         for mut stream in slow {
             let port = stream.peer_addr();
             // Either a reset or an orderly close is fine.
-            let ended = timeout(LONG, stream.read_to_end(&mut Vec::new())).await;
+            let ended = timeout(LONG_TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
             assert!(ended.is_ok(), "{port:?} keeps a connection without a handshake");
         }
         cluster.assert_no_crash();
@@ -164,7 +164,7 @@ async fn unknown_and_oversized_values_name_their_field() {
             "schema.fields[0].data_type",
         ),
         (
-            "an unknown level",
+            "an unknown consistency level",
             with(&|request| request.consistency_level = 77),
             "consistency_level",
         ),

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{LONG, PROGRAM, TestCluster, assert_exit_code, kill, terminate, wait_for_exit};
+use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, kill, terminate, wait_for_exit};
 
 const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
 
-/// Runs `quorate` until it ends by itself.
 fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut child = Command::new(PROGRAM)
         .args(arguments)
@@ -24,7 +23,7 @@ fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -
         .unwrap();
     let since = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        if since.elapsed() > LONG {
+        if since.elapsed() > LONG_TIMEOUT {
             child.kill().unwrap();
             panic!("{arguments:?} does not exit");
         }
@@ -192,7 +191,7 @@ async fn data_directory_of_another_replica_is_rejected() {
 
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("foreign").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     let victim = cluster.followers().await[0];
     kill(victim).await;
     let own = foreign.path().join("own");
@@ -213,16 +212,15 @@ async fn data_directory_of_another_replica_is_rejected() {
         );
         assert_exit_code(victim, 4);
     };
-    // The directory of another replica.
     std::fs::rename(foreign.path().join(other), victim.data_dir()).unwrap();
-    assert_rejected("of another replica", &format!("belongs to replica {other}")).await;
+    assert_rejected("another replica's data", &format!("belongs to replica {other}")).await;
     std::fs::rename(victim.data_dir(), foreign.path().join(other)).unwrap();
     // The directory of the replica with the same name in another cluster.
     std::fs::rename(foreign.path().join(victim.name()), victim.data_dir()).unwrap();
-    assert_rejected("of another cluster", "another cluster").await;
+    assert_rejected("another cluster's data", "another cluster").await;
     std::fs::remove_dir_all(victim.data_dir()).unwrap();
 
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     std::fs::rename(&own, victim.data_dir()).unwrap();
     cluster.restart(victim).await;
     cluster.check_load_without_failures(load).await;
@@ -233,7 +231,7 @@ async fn data_directory_of_another_replica_is_rejected() {
 async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("damage").await;
-    load.progress(300, LONG).await.unwrap();
+    load.progress(300, LONG_TIMEOUT).await.unwrap();
     let victim = cluster.followers().await[0];
     terminate(victim).await;
     let chunks = std::fs::read_dir(victim.data_dir().join("log")).unwrap();
@@ -253,7 +251,7 @@ async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     let name = chunk.file_name().unwrap().to_string_lossy().into_owned();
     assert!(last.starts_with("quorate: ") && last.contains(&name), "{last}");
     assert_exit_code(victim, 1);
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
 
     std::fs::write(&chunk, good).unwrap();
     cluster.restart(victim).await;

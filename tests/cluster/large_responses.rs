@@ -1,4 +1,4 @@
-//! Writes with large responses: the client gets every row, and the other replicas are not affected.
+//! Writes with large responses: the client gets every key, and the other replicas are not affected.
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
@@ -7,7 +7,7 @@ use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, Re
 use quorate_local::{Process, State};
 use tonic::transport::Channel;
 
-use crate::support::{LONG, TestCluster, channel, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, until};
 
 const KEYS: usize = 12;
 const VALUE_BYTES: usize = 1_500_000;
@@ -62,20 +62,20 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
         (vec![range.clone(), delete, range], &[KEYS, KEYS, 0]),
     ] {
         let responses = keys.txn(txn(ops)).await.unwrap().into_inner().responses;
-        let whole_rows = responses.into_iter().map(|op| {
-            let rows = match op.response.unwrap() {
+        let complete_counts = responses.into_iter().map(|op| {
+            let kvs = match op.response.unwrap() {
                 Response::ResponseRange(range) => range.kvs,
                 Response::ResponseDeleteRange(delete) => delete.prev_kvs,
                 _ => panic!("a response of another kind"),
             };
-            rows.iter().filter(|row| row.value.len() == VALUE_BYTES).count()
+            kvs.iter().filter(|kv| kv.value.len() == VALUE_BYTES).count()
         });
-        assert_eq!(whole_rows.collect::<Vec<_>>(), want);
+        assert_eq!(complete_counts.collect::<Vec<_>>(), want);
     }
 
-    // The follower that took the request forwards nothing more, so its cached result is in the first
-    // snapshot.
-    let client = cluster.client().unwrap().with_deadline(LONG);
+    // The follower that forwarded the transaction forwards no later write, so the transaction's large
+    // result is still cached when each replica takes its next snapshot.
+    let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
     let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
     let deleted_at = status(followers[0]).await.applied_index;
     for process in cluster.processes() {

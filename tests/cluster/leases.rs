@@ -1,7 +1,7 @@
 //! The lease policy: a lease whose holder is gone is revoked early, and one whose holder is alive is kept.
 //!
 //! To show that a lease is not revoked, a test disconnects another holder afterwards and waits until that
-//! lease is revoked. This proves that enough time has passed.
+//! lease is revoked. This "control revocation" proves that enough time has passed.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::support::{LONG, TestCluster, channel, kill, wait_for_exit};
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, wait_for_exit};
 
 /// Far longer than any test here waits for a revocation.
 const TTL_S: i64 = 60;
@@ -29,7 +29,7 @@ const TTL: Duration = Duration::from_secs(60);
 /// A lease is bound to its keepalive stream after a second. This adds a margin for a busy machine.
 const BIND_TIME: Duration = Duration::from_secs(2);
 
-/// Shorter than a real deployment should use.
+/// After this long without a response, a holder counts as gone. Real deployments should wait longer.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -53,7 +53,6 @@ fn key(lease: i64) -> String {
     format!("kept/{lease}")
 }
 
-/// Grants a lease and attaches a key to it.
 async fn grant_with_key(address: &str, lease: i64) {
     lease_client(address).lease_grant(grant(lease)).await.unwrap();
     let put = PutRequest {
@@ -78,7 +77,7 @@ async fn lease_exists(address: &str, lease: i64) -> bool {
             }
         }
     };
-    timeout(LONG, reading).await.expect("a read succeeds")
+    timeout(LONG_TIMEOUT, reading).await.expect("a read succeeds")
 }
 
 /// Waits until the lease's key is gone, which must happen well before the TTL has passed.
@@ -112,13 +111,13 @@ impl Holder {
     async fn renew(&mut self, lease: i64) {
         let request = LeaseKeepAliveRequest { id: lease };
         self.requests.send(request).await.unwrap();
-        let response = timeout(LONG, self.responses.message()).await.expect("a response");
+        let response = timeout(LONG_TIMEOUT, self.responses.message()).await.expect("a response");
         let response = response.unwrap().expect("a response");
         assert_eq!((response.id, response.ttl), (lease, TTL_S));
     }
 
     /// Grants and renews leases, and waits until they are bound to the stream.
-    async fn of(address: &str, leases: &[i64]) -> Self {
+    async fn bind(address: &str, leases: &[i64]) -> Self {
         let mut holder = Self::open(address).await;
         for lease in leases {
             grant_with_key(address, *lease).await;
@@ -132,7 +131,7 @@ impl Holder {
 /// Disconnects a new holder and waits until its lease is revoked. Earlier disconnects have been handled by
 /// then.
 async fn wait_for_control_revocation(address: &str, lease: i64) {
-    drop(Holder::of(address, &[lease]).await);
+    drop(Holder::bind(address, &[lease]).await);
     wait_until_revoked(address, lease).await;
 }
 
@@ -172,7 +171,7 @@ async fn holder_process(address: &str, lease: i64) -> Child {
         let mut lines = std::io::BufReader::new(stdout).lines();
         lines.any(|line| line.is_ok_and(|line| line.contains("renewed")))
     });
-    assert!(renewed.await.unwrap(), "it renews its lease");
+    assert!(renewed.await.unwrap(), "the holder process renews its lease");
     sleep(BIND_TIME).await;
     process
 }
@@ -211,7 +210,7 @@ async fn lease_of_a_frozen_holder_is_revoked_only_after_the_silence_timeout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn silent_after_covers_a_dead_host() {
+async fn lease_of_a_dead_host_is_revoked_after_the_silence_timeout() {
     let cluster = cluster().await;
     let address = cluster.processes()[0].client_address();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -243,7 +242,7 @@ async fn silent_after_covers_a_dead_host() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn a_replica_that_was_frozen_does_not_orphan_the_lease_of_a_client_that_left_it() {
+async fn a_replica_that_was_frozen_does_not_orphan_the_lease_of_a_client_that_moved_away() {
     let cluster = cluster().await;
     let followers = cluster.followers().await;
     let (frozen, other) = (followers[0], followers[1].client_address());
@@ -268,11 +267,11 @@ async fn holder_that_renews_once_or_reconnects_in_time_keeps_its_lease() {
     grant_with_key(&at[0], 10).await;
     Holder::open(&at[0]).await.renew(10).await;
     // A holder that reconnects to another replica and renews one of its two leases.
-    drop(Holder::of(&at[1], &[11, 12]).await);
+    drop(Holder::bind(&at[1], &[11, 12]).await);
     let mut moved = Holder::open(&at[2]).await;
     moved.renew(11).await;
     // A holder that reconnects without renewing, as etcd's Go client does when no renewal is due.
-    drop(Holder::of(&at[1], &[13]).await);
+    drop(Holder::bind(&at[1], &[13]).await);
     let silent = Holder::open(&at[2]).await;
     // The control holder is on the same host as the silent stream, so it must start later.
     sleep(BIND_TIME).await;
@@ -291,7 +290,7 @@ async fn stopping_or_killing_a_replica_orphans_no_lease() {
         let leases = 10 * i64::try_from(round + 1).unwrap();
         let followers = cluster.followers().await;
         let (victim, other) = (followers[0], followers[1].client_address());
-        let holders = Holder::of(&victim.client_address(), &[leases, leases + 1]).await;
+        let holders = Holder::bind(&victim.client_address(), &[leases, leases + 1]).await;
         if is_graceful {
             victim.terminate().unwrap()
         } else {
@@ -315,7 +314,7 @@ async fn burst_of_disconnects_orphans_no_lease() {
     let leases = 10..15;
     let keep = |lease| {
         let address = &at[0];
-        async move { Holder::of(address, &[lease]).await }
+        async move { Holder::bind(address, &[lease]).await }
     };
     let holders = futures_util::future::join_all(leases.clone().map(keep)).await;
     drop(holders);
@@ -333,8 +332,8 @@ async fn new_leader_learns_of_disconnects_and_reconnects_during_the_grace_period
     let followers = cluster.followers().await;
     let at = [followers[0].client_address(), followers[1].client_address()];
     let (gone, back) = (
-        Holder::of(&at[0], &[10]).await,
-        Holder::of(&at[0], &[11, 12]).await,
+        Holder::bind(&at[0], &[10]).await,
+        Holder::bind(&at[0], &[11, 12]).await,
     );
     drop((gone, back));
     let mut back = Holder::open(&at[1]).await;

@@ -9,10 +9,9 @@ use quorate_local::Process;
 
 use crate::disaster::recover;
 use crate::support::{
-    LONG, PROGRAM, TestCluster, assert_exit_code, kill, log, terminate, until, wait_for_exit,
+    LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, kill, log, terminate, until, wait_for_exit,
 };
 
-/// Runs `quorate` with the cluster's seeds.
 async fn quorate(cluster: &TestCluster, arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::new(PROGRAM);
     command
@@ -24,7 +23,6 @@ async fn quorate(cluster: &TestCluster, arguments: &[&str]) -> Output {
     command.output().await.unwrap()
 }
 
-/// Runs a command that must succeed, and returns its output.
 async fn expect_success(cluster: &TestCluster, arguments: &[&str]) -> String {
     let output = quorate(cluster, arguments).await;
     assert!(output.status.success(), "{arguments:?}: {output:?}");
@@ -52,7 +50,7 @@ async fn members(cluster: &TestCluster) -> (Vec<(String, u64)>, Vec<(String, u64
     let status = client.cluster().status(leader.node).await.unwrap();
     client.close().await;
     let all = status.topology.unwrap().members;
-    let of = |voter: bool| {
+    let select = |voter: bool| {
         let members = all.iter().filter(|member| member.voter == voter);
         let mut members: Vec<_> = members
             .map(|member: &v1::MemberInfo| (member.name.clone(), member.node_id))
@@ -60,7 +58,7 @@ async fn members(cluster: &TestCluster) -> (Vec<(String, u64)>, Vec<(String, u64
         members.sort_unstable();
         members
     };
-    (of(true), of(false))
+    (select(true), select(false))
 }
 
 fn names(members: &[(String, u64)]) -> String {
@@ -81,7 +79,7 @@ async fn assert_removed(process: &Process) {
 async fn cluster_grows_to_five_and_shrinks_to_three() {
     let mut cluster = TestCluster::start(3).await;
     let load = cluster.load("grow").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     cluster.add().unwrap();
     let listed = expect_success(&cluster, &["member", "add", "d", "e"]).await;
@@ -102,7 +100,7 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     expect_success(&cluster, &["member", "promote", "d", "e"]).await;
     let (voters, learners) = members(&cluster).await;
     assert_eq!([names(&voters), names(&learners)], ["a b c d e", ""]);
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
 
     // Remove two of the original members, including the leader.
     let leader = cluster.leader().await.name().to_owned();
@@ -113,7 +111,7 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     for name in [leader.as_str(), other] {
         assert_removed(cluster.named(name)).await;
     }
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     // The removal is persistent: a replica that restarts with the same directory exits again.
     let process = cluster.named(other);
     process.start().unwrap();
@@ -139,7 +137,7 @@ async fn member_update_changes_the_address_of_every_replica() {
             let member = members.iter().find(|member| member.id == id).unwrap();
             assert_eq!(member.peer_ur_ls, [url(process.peer_address())]);
             assert_eq!(member.client_ur_ls, [url(process.client_address())]);
-            load.progress(100, LONG).await.unwrap();
+            load.progress(100, LONG_TIMEOUT).await.unwrap();
         }
     }
     cluster.check_load_without_failures(load).await;
@@ -149,26 +147,26 @@ async fn member_update_changes_the_address_of_every_replica() {
 async fn each_wiped_replica_rejoins_under_a_new_id() {
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("wipe").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     let (before, _) = members(&cluster).await;
     for process in cluster.processes() {
         kill(process).await;
         std::fs::remove_dir_all(process.data_dir()).unwrap();
         process.start().unwrap();
-        tokio::time::timeout(LONG, async {
+        tokio::time::timeout(LONG_TIMEOUT, async {
             loop {
                 let (voters, learners) = members(&cluster).await;
                 let member = voters.iter().find(|(name, _)| name == process.name()).unwrap();
                 if learners.is_empty() && !before.contains(member) {
                     break;
                 }
-                load.progress(5, LONG).await.unwrap();
+                load.progress(5, LONG_TIMEOUT).await.unwrap();
             }
         })
         .await
         .expect("the wiped replica becomes a voter again");
-        cluster.ready(LONG).await.unwrap();
-        load.progress(100, LONG).await.unwrap();
+        cluster.ready(LONG_TIMEOUT).await.unwrap();
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
     }
     let (after, learners) = members(&cluster).await;
     assert_eq!([names(&after), names(&learners)], ["a b c", ""]);
@@ -183,7 +181,7 @@ async fn each_wiped_replica_rejoins_under_a_new_id() {
 async fn member_replace_works_and_removal_never_risks_the_quorum() {
     let mut cluster = TestCluster::start(3).await;
     let load = cluster.load("replace").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     let old = cluster.followers().await[0].name().to_owned();
     expect_success(&cluster, &["member", "replace", &old, "d"]).await;
@@ -194,7 +192,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
     );
     let process = cluster.named(&old);
     assert_removed(process).await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
 
     // With one of three replicas down, another cannot be removed, even with `--force`.
     let leader = cluster.leader().await.name().to_owned();
@@ -208,7 +206,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
     let want = "only 1 of the 2 future voters can be reached";
     expect_failure(&cluster, &["member", "remove", others[1], "--force"], want).await;
     expect_failure(&cluster, &["member", "remove", others[1]], "2 voters").await;
-    load.progress(100, LONG).await.unwrap();
+    load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.restart(down).await;
     cluster.check_load_without_failures(load).await;
 }
@@ -218,7 +216,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
 async fn cluster_without_quorum_is_recovered_and_grows_again() {
     let cluster = TestCluster::start(3).await;
     let load = cluster.load("before").await;
-    load.progress(300, LONG).await.unwrap();
+    load.progress(300, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
     let databases = expect_success(&cluster, &["catalog", "database", "list"]).await;
     for process in cluster.processes() {
@@ -254,8 +252,8 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
         expect_success(&cluster, &["catalog", "database", "list"]).await,
         databases
     );
-    cluster.ready(LONG).await.unwrap();
+    cluster.ready(LONG_TIMEOUT).await.unwrap();
     let load = cluster.load("after").await;
-    load.progress(300, LONG).await.unwrap();
+    load.progress(300, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
 }

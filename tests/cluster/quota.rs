@@ -63,7 +63,7 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
         (QUOTA_BYTES..QUOTA_BYTES + 2 * VALUE_BYTES as i64).contains(&used),
         "{used}"
     );
-    // Listing alarms passes a read barrier, so the leader has applied the same writes.
+    // Listing alarms is a linearizable read, so the leader has applied the same writes.
     assert_eq!(space(&at_leader).await, (alarms, used, quota));
     assert_eq!(
         write(&at_leader).await.unwrap_err().code(),

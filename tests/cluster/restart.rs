@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::{LONG, TestCluster, channel, kill, terminate, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, terminate, until};
 
 const CONNECTIONS: usize = 400;
 
@@ -31,7 +31,7 @@ async fn killed_replica_with_many_connections_restarts_at_once() {
     cluster.restart(replica).await;
     for mut client in connections {
         // Either a reset or an orderly close is fine.
-        let _ = timeout(LONG, client.read_to_end(&mut Vec::new()))
+        let _ = timeout(LONG_TIMEOUT, client.read_to_end(&mut Vec::new()))
             .await
             .expect("closed");
     }

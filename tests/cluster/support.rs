@@ -16,7 +16,7 @@ use tonic::transport::{Channel, Endpoint};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// A timeout that only a hanging test reaches.
-pub(crate) const LONG: Duration = Duration::from_secs(90);
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Creates a collection with a key field and a vector field. Returns its id and the id of its partition.
 pub(crate) async fn create_collection(client: &Client, name: &str, shards: u32) -> (u64, u64) {
@@ -35,7 +35,6 @@ pub(crate) async fn create_collection(client: &Client, name: &str, shards: u32) 
     (created.collection_id, partitions.partitions[0].id)
 }
 
-/// Creates an HNSW index on the vector field of a collection.
 pub(crate) async fn create_index(client: &Client, collection: &str, name: &str) {
     let params = [("M", "16"), ("efConstruction", "200")];
     let index = v1::CreateIndexRequest {
@@ -105,7 +104,7 @@ static CLUSTER_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// A stall this long may cause an election: the default profile's election timeout is at least 250 ms.
 pub(crate) const STALL: Duration = Duration::from_millis(200);
-/// The same for the `lan` profile, whose election timeout is at least 80 ms.
+/// Like [`STALL`], for the `lan` profile, whose election timeout is at least 80 ms.
 pub(crate) const STALL_LAN: Duration = Duration::from_millis(60);
 
 /// Runs a test that expects a stable leader; see [`with_stable_leader`].
@@ -126,13 +125,12 @@ pub(crate) fn short_keepalive(plan: Plan) -> Plan {
         .argument("--grpc-keepalive-timeout=2s")
 }
 
-/// Returns a channel with a connection of its own.
+/// Returns a channel with a separate connection.
 pub(crate) fn channel(address: &str) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     endpoint.unwrap().connect_lazy()
 }
 
-/// Creates a temporary directory for a cluster.
 pub(crate) fn test_dir() -> TempDir {
     tempfile::Builder::new()
         .prefix("quorate-test-")
@@ -158,13 +156,13 @@ impl std::ops::Deref for TestCluster {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {
-        self.cluster.as_ref().expect("it runs until it is dropped")
+        self.cluster.as_ref().expect("the cluster is running")
     }
 }
 
 impl std::ops::DerefMut for TestCluster {
     fn deref_mut(&mut self) -> &mut Cluster {
-        self.cluster.as_mut().expect("it runs until it is dropped")
+        self.cluster.as_mut().expect("the cluster is running")
     }
 }
 
@@ -189,26 +187,26 @@ impl TestCluster {
             directory: Some(directory),
             _permit: permit,
         };
-        running.ready(LONG).await.unwrap();
+        running.ready(LONG_TIMEOUT).await.unwrap();
         running
     }
 
     /// Returns the leader, once all replicas know it.
     pub(crate) async fn leader(&self) -> &Process {
-        let leader = self.ready(LONG).await.unwrap();
+        let leader = self.ready(LONG_TIMEOUT).await.unwrap();
         self.process_at(&leader.address).unwrap()
     }
 
     /// Returns the leader's node id and its term, once all replicas know them.
     pub(crate) async fn leader_term(&self) -> (NodeId, Term) {
-        let leader = self.ready(LONG).await.unwrap();
+        let leader = self.ready(LONG_TIMEOUT).await.unwrap();
         (leader.node, leader.term)
     }
 
     /// Starts a stopped replica, and waits until all replicas know the leader.
     pub(crate) async fn restart(&self, process: &Process) {
         process.start().unwrap();
-        self.ready(LONG).await.unwrap();
+        self.ready(LONG_TIMEOUT).await.unwrap();
     }
 
     pub(crate) fn named(&self, name: &str) -> &Process {
@@ -224,7 +222,6 @@ impl TestCluster {
         }
     }
 
-    /// Returns all replicas except the leader.
     pub(crate) async fn followers(&self) -> Vec<&Process> {
         let leader = self.leader().await.name();
         self.processes()
@@ -237,7 +234,7 @@ impl TestCluster {
         let options = LoadOptions {
             prefix: prefix.to_owned(),
             // A call may have to wait for a restart of the whole cluster on a busy machine.
-            deadline: LONG,
+            deadline: LONG_TIMEOUT,
             ..LoadOptions::default()
         };
         Load::start(&self.seeds(), options).await.unwrap()
@@ -246,7 +243,7 @@ impl TestCluster {
     /// Stops the workload, and checks that nothing was lost, duplicated or stale, and that all replicas
     /// agree.
     pub(crate) async fn check_load(&self, load: Load) -> Recorded {
-        let recorded = load.finish(LONG).await.unwrap();
+        let recorded = load.finish(LONG_TIMEOUT).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());
         println!(
@@ -268,14 +265,13 @@ impl TestCluster {
         assert_eq!(recorded.record.failed(), Vec::<String>::new());
     }
 
-    /// Checks that all replicas reach the same state.
     pub(crate) async fn assert_converged(&self) {
         let client = self.client().unwrap();
         client.ready().await.unwrap();
         let members = client.members();
         let nodes: Vec<_> = members.iter().map(|member| NodeId(member.node_id)).collect();
         assert!(!nodes.is_empty());
-        wait_until_converged(&client, &nodes, LONG).await.unwrap();
+        wait_until_converged(&client, &nodes, LONG_TIMEOUT).await.unwrap();
         client.close().await;
     }
 }
@@ -291,21 +287,19 @@ impl Drop for TestCluster {
     }
 }
 
-/// Polls until `condition` holds.
 pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
     let polling = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(LONG, polling)
+    tokio::time::timeout(LONG_TIMEOUT, polling)
         .await
         .expect("the condition holds in time");
 }
 
-/// Waits until the process has ended.
 pub(crate) async fn wait_for_exit(process: &Process) {
-    tokio::time::timeout(LONG, process.exited())
+    tokio::time::timeout(LONG_TIMEOUT, process.exited())
         .await
         .expect("the process exits in time");
 }

@@ -1,4 +1,4 @@
-//! The threads of a replica (`crates/cli/src/serve/runtimes.rs`).
+//! Checks the scheduling priorities of a replica's threads (`crates/cli/src/serve/runtimes.rs`).
 
 use std::collections::BTreeMap;
 

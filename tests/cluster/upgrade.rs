@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{LONG, PROGRAM, TestCluster, assert_exit_code, terminate, test_dir, until};
+use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, terminate, test_dir, until};
 
 /// Each release, with its feature level.
 const RELEASES: [(&str, u32); 2] = [("0.1.0", 7), ("0.2.0", 10)];
@@ -26,13 +26,13 @@ const TIME_TO_RAISE: Duration = Duration::from_secs(3);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn an_old_leader_leads_new_followers() {
-    roll(Leadership::Old).await;
+    rolling_upgrade(Leadership::Old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn a_new_leader_leads_old_followers() {
-    roll(Leadership::New).await;
+    rolling_upgrade(Leadership::New).await;
 }
 
 /// Which release leads while the cluster runs both.
@@ -42,7 +42,7 @@ enum Leadership {
     New,
 }
 
-async fn roll(leadership: Leadership) {
+async fn rolling_upgrade(leadership: Leadership) {
     let directory = test_dir();
     let program = directory.path().join("quorate");
     install(&path_from("QUORATE_RELEASED_BINARY"), &program);
@@ -66,7 +66,7 @@ async fn roll(leadership: Leadership) {
         assert_eq!(status(&client, process).await.version, version);
         terminate(process).await;
         assert_exit_code(process, 0);
-        // A stopped member holds the level back too: it may return with the old binary.
+        // The feature level must not rise while a member is stopped: it may return with the old binary.
         traffic.progress().await;
         assert_level_stays(&client, &cluster, level).await;
 
@@ -123,11 +123,11 @@ async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_lev
     }
 }
 
-/// Calls through both APIs.
+/// Workloads on the coordinator API (`native`) and on the etcd API.
 struct Traffic {
     native: Load,
-    /// Its clients use one bare connection each, so a restart fails the call that finds it closed. They check
-    /// consistency.
+    /// This workload checks consistency. Each of its clients has one plain gRPC connection without retries,
+    /// so a restart fails the call that finds the connection closed.
     etcd: EtcdLoad,
     /// etcd's own client, which knows every endpoint, must see no failure.
     etcdctl: JoinHandle<Vec<String>>,
@@ -147,21 +147,21 @@ impl Traffic {
         let (stop, stopped) = watch::channel(false);
         Self {
             native: cluster.load("upgrade").await,
-            etcd: EtcdLoad::start(&cluster.seeds(), options, LONG).await.unwrap(),
+            etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT).await.unwrap(),
             etcdctl: tokio::spawn(put_with_etcdctl(cluster.seeds().join(","), stopped)),
             stop,
         }
     }
 
     async fn progress(&self) {
-        self.native.progress(100, LONG).await.unwrap();
-        self.etcd.progress(50, LONG).await.unwrap();
+        self.native.progress(100, LONG_TIMEOUT).await.unwrap();
+        self.etcd.progress(50, LONG_TIMEOUT).await.unwrap();
     }
 
     async fn check(self, cluster: &TestCluster) {
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
-        let etcd = self.etcd.finish(LONG).await.unwrap();
+        let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();
         cluster.check_load_without_failures(self.native).await;
 
         println!(

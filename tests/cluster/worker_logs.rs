@@ -1,8 +1,8 @@
 //! Checks the logs of several workers: no two may hold an exclusive assignment at the same time.
 //!
-//! The rule is the simulation's ([`Holders`]). A killed worker holds nothing. A fenced worker may believe
+//! [`Holders`] does the check. A killed worker holds nothing. A fenced worker (its session ended) may believe
 //! that it holds an assignment that has moved, which is why its reports carry its epoch. Query assignments
-//! are not checked, because two nodes serve one while it moves.
+//! are not checked, because two nodes serve such an assignment while it moves.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,6 @@ use quorate_testkit::invariant::rows::ReportedRows;
 
 use crate::worker_process::{Event, Work, WorkerLog};
 
-/// Returns a description of each overlap.
 pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
     let (mut timeline, mut fenced) = (Vec::new(), BTreeSet::new());
     for (number, WorkerLog { events, killed_ns }) in (1..).zip(worker_logs) {
@@ -85,12 +84,12 @@ fn overlapping_holders_are_detected() {
         WorkerLog { events, killed_ns }
     };
     let cases = [
-        ("one after the other", "1 took, 3 left", 9, true),
-        ("the first one was killed", "1 took", 3, true),
-        ("the first was killed too late", "1 took", 5, false),
-        ("the first released it too late", "1 took, 5 left", 9, false),
-        ("both hold it", "1 took", 9, false),
-        ("the first was fenced", "1 took, 6 fenced", 9, true),
+        ("the first worker released in time", "1 took, 3 left", 9, true),
+        ("the first worker was killed", "1 took", 3, true),
+        ("the first worker was killed too late", "1 took", 5, false),
+        ("the first worker released too late", "1 took, 5 left", 9, false),
+        ("both workers hold the channel", "1 took", 9, false),
+        ("the first worker was fenced", "1 took, 6 fenced", 9, true),
     ];
     for (name, first, killed_ns, want) in cases {
         let worker_logs = [worker_log("4 took", 9), worker_log(first, killed_ns)];

@@ -1,6 +1,6 @@
 //! Runs a simulated worker, `quorate worker`, as a separate process and reads its events.
 //!
-//! No event is lost when the worker is killed, and the reader panics if it takes an assignment twice.
+//! No event is lost when the worker is killed. The reader panics if the worker takes an assignment twice.
 //! [`super::worker_logs`] checks several workers together.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::support::{LONG, PROGRAM, TestCluster};
+use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster};
 
 /// Reads the monotonic clock that all processes share. Workers stamp their events with it.
 pub(crate) fn now_ns() -> u64 {
@@ -67,14 +67,12 @@ pub(crate) struct WorkerLog {
 pub(crate) struct Worker {
     process: Child,
     lines: mpsc::UnboundedReceiver<Event>,
-    /// The events read so far.
     pub(crate) received: Vec<Event>,
-    /// The assignments that the worker holds according to those events, each with its generation.
+    /// The assignments that the worker holds according to the received events, each with its generation.
     pub(crate) held: BTreeMap<Work, u32>,
 }
 
 impl Worker {
-    /// Starts `quorate worker` with these arguments.
     pub(crate) fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
         let mut process = Command::new(PROGRAM)
             .args(["worker", "--output", "json"])
@@ -107,7 +105,7 @@ impl Worker {
 
     /// Returns the next event, or `None` if the process has exited.
     pub(crate) async fn next(&mut self) -> Option<&Event> {
-        let entry = timeout(LONG, self.lines.recv())
+        let entry = timeout(LONG_TIMEOUT, self.lines.recv())
             .await
             .expect("the worker prints an event in time")?;
         if let Some(work) = &entry.work {

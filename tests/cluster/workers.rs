@@ -8,7 +8,7 @@ use quorate_client::{Client, Error, v1};
 use rustix::process::Signal;
 
 use crate::support::{
-    LONG, TestCluster, binlogs, create_collection, insert, kill, log, segments, short_keepalive, until,
+    LONG_TIMEOUT, TestCluster, binlogs, create_collection, insert, kill, log, segments, short_keepalive, until,
 };
 use crate::worker_process::{Worker, between, now_ns};
 
@@ -160,7 +160,7 @@ async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segme
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     let cluster = TestCluster::start(3).await;
-    let client = cluster.client().unwrap().with_deadline(LONG);
+    let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
     let ids = create_collection(&client, "c", 2).await;
     let mut stale = data_node(&cluster, "stale", &["--ttl-ms", "1000"]);
     stale.wait_until_holding(2).await;
@@ -233,7 +233,7 @@ async fn leader_change_moves_no_assignment() {
     worker.wait_until_holding(6).await;
     let leader = cluster.leader().await;
     kill(leader).await;
-    cluster.ready(LONG).await.unwrap();
+    cluster.ready(LONG_TIMEOUT).await.unwrap();
     // Make the new leader send an update. `Worker::next` panics if a channel is assigned twice.
     let client = cluster.client().unwrap();
     let drop = v1::DropCollectionRequest {

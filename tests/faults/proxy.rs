@@ -24,7 +24,7 @@ fn cut_off() {
         let traffic = Traffic::start(&proxy).await;
         for (from_peers, from_clients) in [(true, false), (false, true), (true, true), (true, false)] {
             // `replica(n)` waits until the proxy's backend is a node other than `n`, and returns its id.
-            let node = proxy.replica(0).await;
+            let node = proxy.replica_other_than(0).await;
             let host = group.host(NodeId(node));
             if from_peers {
                 group.network().isolate(host).unwrap();
@@ -32,7 +32,7 @@ fn cut_off() {
             if from_clients {
                 group.network().cut(Location::Test, Host(host)).unwrap();
             }
-            proxy.replica(node).await;
+            proxy.replica_other_than(node).await;
             traffic.progress().await;
             group.network().heal().unwrap();
             group.leader().await;

@@ -44,7 +44,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::NoReadBarrier => &["stale", "was known before it was called"],
         Bug::AckBeforeFsync => &[
-            "which was committed by term",
+            "which was committed in or before term",
             "diverged",
             "lost",
             "conflicting commits",

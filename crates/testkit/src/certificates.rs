@@ -53,7 +53,7 @@ pub type Wanted<'a> = CertificateOptions<'a>;
 pub struct Issued {
     /// The certificate, PEM.
     pub cert: String,
-    /// Its key, PEM.
+    /// The private key, PEM.
     pub key: String,
     /// The certificate, DER.
     pub der: Vec<u8>,

@@ -78,11 +78,11 @@ enum Comparison {
 
 fn compare(statuses: &[v1::StatusResponse]) -> Comparison {
     let mut comparison = Comparison::Same;
-    for (number, one) in statuses.iter().enumerate() {
+    for (number, status) in statuses.iter().enumerate() {
         for other in &statuses[number + 1..] {
-            if one.applied_index != other.applied_index {
+            if status.applied_index != other.applied_index {
                 comparison = Comparison::DifferentIndex;
-            } else if one.state_digest != other.state_digest {
+            } else if status.state_digest != other.state_digest {
                 return Comparison::DifferentState;
             }
         }
@@ -103,24 +103,24 @@ mod tests {
         };
         let cases = [
             ("no replica", vec![], Comparison::Same),
-            ("one", vec![at(5, 1)], Comparison::Same),
+            ("one replica", vec![at(5, 1)], Comparison::Same),
             (
-                "all the same",
+                "equal indexes and digests",
                 vec![at(5, 1), at(5, 1), at(5, 1)],
                 Comparison::Same,
             ),
             (
-                "one lags",
+                "one replica lags",
                 vec![at(5, 1), at(4, 9), at(5, 1)],
                 Comparison::DifferentIndex,
             ),
             (
-                "two differ",
+                "two digests differ at one index",
                 vec![at(5, 1), at(5, 1), at(5, 2)],
                 Comparison::DifferentState,
             ),
             (
-                "one lags and two differ",
+                "one replica lags and two digests differ",
                 vec![at(4, 1), at(5, 1), at(5, 2)],
                 Comparison::DifferentState,
             ),

@@ -42,6 +42,7 @@ struct Collection {
 #[derive(Debug, Default)]
 struct Tracker {
     holders: Holders<u32>,
+    /// The holders of each shard's channel. A `Fence` is a session id and its epoch.
     held: BTreeMap<u32, BTreeSet<Fence>>,
     /// Sessions whose simulated process has ended. Their late callbacks are ignored.
     ended: BTreeSet<Fence>,
@@ -58,12 +59,12 @@ impl Tracker {
         self.acquisitions += 1;
     }
 
-    fn leave(&mut self, shard: u32, holder: Fence) {
+    fn release(&mut self, shard: u32, holder: Fence) {
         self.holders.leave(&shard, holder);
         self.held.entry(shard).or_default().remove(&holder);
     }
 
-    fn gone(&mut self, holder: Fence) {
+    fn process_ended(&mut self, holder: Fence) {
         self.ended.insert(holder);
         self.holders.gone(holder);
         for held in self.held.values_mut() {
@@ -151,7 +152,7 @@ impl DataNodes {
                 ..Default::default()
             });
         }
-        // The session list is newer than every recorded overlap, so it already reflects the later holder.
+        // The session list is newer than every recorded overlap, so it includes each overlap's later holder.
         let status = |_: &u32, holder| {
             if live_sessions.contains(&holder) {
                 HolderStatus::Holds
@@ -203,7 +204,7 @@ async fn run_node(
                 if let Some(holder) = *fence_on_revoke.lock().unwrap_or_else(PoisonError::into_inner)
                     && is_ours(&work)
                 {
-                    lock(&tracker_on_revoke).leave(work.shard, holder);
+                    lock(&tracker_on_revoke).release(work.shard, holder);
                 }
                 async {}
             })
@@ -219,6 +220,6 @@ async fn run_node(
         let _ = time::timeout(lifetime, session_ended).await;
         let holder = (worker.session().id(), worker.session().epoch().0);
         drop(worker);
-        lock(&tracker).gone(holder);
+        lock(&tracker).process_ended(holder);
     }
 }

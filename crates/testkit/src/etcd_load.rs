@@ -132,18 +132,18 @@ impl EtcdLoad {
             key: format!("before/{}", options.prefix).into(),
             ..Default::default()
         });
-        let floor = revision_of(&call_until_success(seeds, &put, Instant::now(), timeout).await?);
+        let base_revision = revision_of(&call_until_success(seeds, &put, Instant::now(), timeout).await?);
         let (began, stop, succeeded) = (Instant::now(), CancellationToken::new(), Arc::default());
         let (until, end_revision) = watch::channel(None);
         let (mut clients, mut watchers, mut lease_holders) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
         for number in 0..options.clients {
             let actor = Actor {
                 connection: Connection::new(seeds, number),
-                generator: RequestGenerator::new(&options.prefix, number, options.seed, floor + 1),
+                generator: RequestGenerator::new(&options.prefix, number, options.seed, base_revision + 1),
                 began,
                 pause: options.pause,
                 // The first client compacts the revisions from before the workload.
-                compact: (number == 0).then_some(floor),
+                compact: (number == 0).then_some(base_revision),
                 succeeded: Arc::clone(&succeeded),
             };
             clients.spawn(actor.run(stop.clone()));
@@ -152,7 +152,7 @@ impl EtcdLoad {
             let watcher = Watcher::new(
                 Connection::new(seeds, number),
                 watch_request(&options.prefix, number),
-                floor + 1,
+                base_revision + 1,
             );
             watchers.spawn(watcher.run(end_revision.clone()));
         }
@@ -164,7 +164,7 @@ impl EtcdLoad {
         Ok(Self {
             seeds: seeds.clone(),
             prefix: options.prefix,
-            from: floor + 1,
+            from: base_revision + 1,
             began,
             stop,
             until,
@@ -216,8 +216,8 @@ impl EtcdLoad {
         record.calls.push(last);
 
         // An extra watcher reads the history. It is not among the watchers that are checked against it.
-        let (key, number) = (watch_request(&self.prefix, 0), self.watchers.len());
-        let reader = Watcher::new(Connection::new(&self.seeds, number), key, self.from);
+        let (request, number) = (watch_request(&self.prefix, 0), self.watchers.len());
+        let reader = Watcher::new(Connection::new(&self.seeds, number), request, self.from);
         // Sending fails only if all watcher tasks have failed, which is reported below.
         let _ = self.until.send(Some(record.end));
         let reading = time::timeout(timeout, reader.run(self.until.subscribe())).await;
@@ -254,6 +254,7 @@ fn task_failed(error: tokio::task::JoinError) -> KitError {
     KitError::Watch(format!("a task of the load failed: {error}"))
 }
 
+/// Returns the revision in the call's outcome (`told`), or 0 if the call failed.
 fn revision_of(call: &Call) -> i64 {
     match &call.told {
         CallOutcome::Answered(response) => header(response).map_or(0, |header| header.revision),

@@ -93,7 +93,7 @@ impl Process {
         let stdout = log
             .try_clone()
             .map_err(|cause| KitError::file(&self.log, cause))?;
-        // Separates the runs in the log. If the log is not writable, the process itself will run into that.
+        // Separates the runs in the log. If the log is not writable, the process will hit the error too.
         let _ = writeln!(log, "--- start");
         let child = Command::new(&self.program)
             .args(&self.arguments)
@@ -126,7 +126,7 @@ impl Process {
         if let Some(mut child) = running.child.take() {
             let ended = child
                 .wait()
-                .map_err(|cause| self.error(format!("it cannot be waited for: {cause}")))?;
+                .map_err(|cause| self.error(format!("waiting for it failed: {cause}")))?;
             running.state = ProcessState::Exited(ended.code());
         }
         Ok(())

@@ -96,7 +96,7 @@ async fn accept(
     cut: Arc<Mutex<CancellationToken>>,
     dials: Arc<Dials>,
 ) {
-    // Dropped with this task, which aborts the connections.
+    // This set is dropped with the task, which aborts the connections.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -105,7 +105,7 @@ async fn accept(
                     continue;
                 }
                 let cut = cut.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                connections.spawn(pass(client, host, target, cut));
+                connections.spawn(relay(client, host, target, cut));
             }
             Some(_) = connections.join_next() => {}
         }
@@ -118,7 +118,7 @@ async fn dial(host: Ipv4Addr, target: SocketAddr) -> io::Result<TcpStream> {
     socket.connect(target).await
 }
 
-async fn pass(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, cut: CancellationToken) {
+async fn relay(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, cut: CancellationToken) {
     let Ok(mut server) = dial(host, target).await else {
         return;
     };

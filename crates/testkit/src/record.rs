@@ -125,21 +125,21 @@ mod tests {
 
     #[test]
     fn longest_pause_counts_only_acknowledged_writes() {
-        let write = |returned_ns, fate| RecordedWrite {
+        let write = |returned_ns, outcome| RecordedWrite {
             key: String::new(),
             value: String::new(),
             span: Span {
                 called_ns: 0,
                 returned_ns,
             },
-            fate,
+            fate: outcome,
         };
         let lost = || WriteOutcome::Unknown("lost".to_owned());
         let cases = [
-            ("nothing", vec![], 0),
-            ("one", vec![write(5, WriteOutcome::Acknowledged)], 0),
+            ("no writes", vec![], 0),
+            ("one write", vec![write(5, WriteOutcome::Acknowledged)], 0),
             (
-                "in any order",
+                "writes recorded out of order",
                 vec![
                     write(9, WriteOutcome::Acknowledged),
                     write(2, WriteOutcome::Acknowledged),

@@ -11,7 +11,6 @@ use tokio::time::{self, sleep};
 
 use crate::error::KitError;
 
-/// The maximum number of violations that are kept.
 const VIOLATIONS_MAX: usize = 10;
 
 /// The running tasks. Dropping this aborts them.
@@ -50,7 +49,7 @@ impl TimestampLoad {
         }));
         let mut tasks = JoinSet::new();
         for (client, count) in clients.iter().cycle().zip(counts) {
-            tasks.spawn(take(client.clone(), count, Arc::clone(&stats)));
+            tasks.spawn(request_forever(client.clone(), count, Arc::clone(&stats)));
         }
         Self { stats, _tasks: tasks }
     }
@@ -85,7 +84,7 @@ fn lock(stats: &Mutex<TimestampStats>) -> MutexGuard<'_, TimestampStats> {
     stats.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn take(client: Client, count: u32, stats: Arc<Mutex<TimestampStats>>) {
+async fn request_forever(client: Client, count: u32, stats: Arc<Mutex<TimestampStats>>) {
     let timestamps = client.timestamps();
     loop {
         let floor = lock(&stats).floor;

@@ -8,7 +8,7 @@ use quorate_client::v1::explanation::Standing;
 use quorate_client::{Client, Error, v1};
 use tokio::time::sleep;
 
-use crate::support::{LONG, TestCluster, binlogs, create_collection, create_index, insert, segments, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, binlogs, create_collection, create_index, insert, segments, until};
 use crate::worker_logs::reported;
 use crate::worker_process::{WorkerLog, between, now_ns};
 
@@ -18,14 +18,12 @@ const SHARDS: u32 = 2;
 const REPLICAS: u32 = 2;
 /// Enough rows for a large segment, because small ones need no index.
 const ROWS: u64 = 50_000;
-/// The interval between polls of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time allowed for recovery, which equals a worker's TTL. A broken connection reveals a crash long
 /// before the TTL has passed. An unloaded machine needs less than half of this: a one-second grace period,
 /// two seconds in which allocated rows may still arrive, and a data node's polling interval of half a second.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The collection under test.
 pub(super) struct Collection {
     pub(super) client: Client,
     collection: u64,
@@ -37,7 +35,7 @@ pub(super) struct Collection {
 impl Collection {
     /// Creates and loads a collection with an index, two shards and two replicas.
     pub(super) async fn create(cluster: &TestCluster) -> Self {
-        let client = cluster.client().unwrap().with_deadline(LONG);
+        let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
         let (collection, partition) = create_collection(&client, BOOKS, SHARDS).await;
         create_index(&client, BOOKS, INDEX).await;
         let mut created = Self {
@@ -167,7 +165,7 @@ impl Collection {
             if !workers.iter().any(has_name) {
                 break;
             }
-            assert!(begun.elapsed() < LONG, "{name} is still listed");
+            assert!(begun.elapsed() < LONG_TIMEOUT, "{name} is still listed");
             sleep(POLL_INTERVAL).await;
         }
         println!("{name} was removed after {:?}", begun.elapsed());
@@ -229,7 +227,7 @@ impl Collection {
         true
     }
 
-    /// Checks that each data node's report was counted once, and that they add up to the inserted rows.
+    /// Checks that each data node's report was counted once, and that the total is the inserted rows.
     pub(super) async fn assert_rows_counted_once(&self, worker_logs: &[WorkerLog]) {
         let listed = binlogs(&segments(&self.client, self.collection).await);
         let mut reports = reported(worker_logs);
@@ -243,7 +241,7 @@ impl Collection {
     }
 
     /// Drains a query node, and checks at every poll that everything is still served.
-    pub(super) async fn drain_without_a_gap(&self, name: &str) {
+    pub(super) async fn drain_while_serving(&self, name: &str) {
         let which = query_node(name);
         let request = v1::DrainRequest {
             worker: Some(which.clone()),
@@ -263,14 +261,14 @@ impl Collection {
                 break;
             }
             assert!(
-                begun.elapsed() < LONG,
+                begun.elapsed() < LONG_TIMEOUT,
                 "{name} is not empty: {:#?}",
                 self.explain(v1::Work::default()).await
             );
             sleep(POLL_INTERVAL).await;
         }
         println!(
-            "{name} was drained in {:?}, and all was served at {polls} polls",
+            "{name} was drained in {:?}, and served at each of {polls} polls",
             begun.elapsed()
         );
     }

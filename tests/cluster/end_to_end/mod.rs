@@ -2,7 +2,7 @@
 //! leader and query, data and index nodes are killed in turn.
 //!
 //! After each crash, everything must be served again within a bounded time. At the end, the workers' logs
-//! must show that no two held an exclusive assignment at once, and that each reported row was counted once.
+//! must show that no two nodes held an exclusive assignment at once, and that each row was counted once.
 
 mod collection;
 
@@ -83,7 +83,7 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
         workers.start(name, FAST).await;
     }
     let mut collection = Collection::create(&cluster).await;
-    collection.wait_until_served("at first", now_ns()).await;
+    collection.wait_until_served("the first load", now_ns()).await;
 
     collection.insert().await;
     let killed_ns = crash_and_restart(cluster.leader().await).await;
@@ -125,7 +125,7 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
         .wait_until_served("the leader was killed during a balance", killed_ns)
         .await;
 
-    collection.drain_without_a_gap("query-2").await;
+    collection.drain_while_serving("query-2").await;
     collection
         .wait_until_served("a query node was drained", now_ns())
         .await;

@@ -30,7 +30,7 @@ use tonic::{Code, Status, Streaming};
 
 use self::observers::{GoodClient, Memory, channel_to, get, with_timeout};
 use self::raw::{PREFACE, call, connect, frame, length_delimited, max_windows, nested, raw_call};
-use crate::support::{LONG, STALL, TestCluster, run_with_stable_leader, short_keepalive, until};
+use crate::support::{LONG_TIMEOUT, STALL, TestCluster, run_with_stable_leader, short_keepalive, until};
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
     PutRequest {
@@ -85,7 +85,7 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
         at_the_leader(&cluster, stable, async |leader| {
             let good_client = GoodClient::start(leader).await;
             good_client.assert_served().await;
-            let memory = Memory::of(leader);
+            let memory = Memory::new(leader);
 
             // Connections that send nothing, part of the handshake, or half of a call. None responds to
             // pings.
@@ -107,10 +107,10 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
             good_client.assert_served().await;
             for mut connection in held {
                 let mut rest = Vec::new();
-                // Reset or closed.
-                let _ = timeout(LONG, connection.read_to_end(&mut rest))
+                // Either a reset or an orderly close is fine.
+                let _ = timeout(LONG_TIMEOUT, connection.read_to_end(&mut rest))
                     .await
-                    .expect("the replica closes it");
+                    .expect("the replica closes the connection");
             }
 
             // Ten thousand watches on an idle key, one stream each. When the key changes, all get the event.
@@ -152,7 +152,7 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
         let cluster = TestCluster::with(3, short_keepalive).await;
         at_the_leader(&cluster, stable, async |leader| {
             let good_client = GoodClient::start(leader).await;
-            let memory = Memory::of(leader);
+            let memory = Memory::new(leader);
             // Some watchers never read their stream, and others never read their socket.
             let mut unread_streams = Vec::new();
             for _ in 0..WATCHERS {
@@ -182,9 +182,9 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
             memory.assert_growth_below(350);
             for mut connection in unread_sockets {
                 let mut rest = Vec::new();
-                let _ = timeout(LONG, connection.read_to_end(&mut rest))
+                let _ = timeout(LONG_TIMEOUT, connection.read_to_end(&mut rest))
                     .await
-                    .expect("the replica closes it");
+                    .expect("the replica closes the connection");
             }
             // A watcher that finally starts reading gets every event.
             let (mut late, _) = unread_streams.swap_remove(0);
@@ -218,7 +218,7 @@ async fn watch_stream_opens_before_the_first_request() {
 async fn max_txn_ops_limits_the_size_of_a_transaction() {
     let cluster = TestCluster::with(1, |plan| plan.argument("--max-txn-ops=1000")).await;
     let mut keys = KvClient::new(channel_to(cluster.leader().await));
-    let of = |ops: usize| TxnRequest {
+    let puts = |ops: usize| TxnRequest {
         success: (0..ops)
             .map(|key| RequestOp {
                 request: Some(Op::RequestPut(put(&key.to_string(), Vec::new()))),
@@ -226,9 +226,9 @@ async fn max_txn_ops_limits_the_size_of_a_transaction() {
             .collect(),
         ..TxnRequest::default()
     };
-    let done = with_timeout(keys.txn(of(1_000))).await.unwrap();
+    let done = with_timeout(keys.txn(puts(1_000))).await.unwrap();
     assert_eq!(done.into_inner().responses.len(), 1_000);
-    let rejected = with_timeout(keys.txn(of(1_001))).await.unwrap_err();
+    let rejected = with_timeout(keys.txn(puts(1_001))).await.unwrap_err();
     assert_eq!(
         rejected.message(),
         "etcdserver: too many operations in txn request"
@@ -244,7 +244,7 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
         let cluster = TestCluster::start(3).await;
         at_the_leader(&cluster, stable, async |leader| {
             let good_client = GoodClient::start(leader).await;
-            let memory = Memory::of(leader);
+            let memory = Memory::new(leader);
             let flood = |from: i64| {
                 let mut leases = LeaseClient::new(channel_to(leader));
                 async move {
@@ -315,7 +315,7 @@ fn malformed_requests_get_specific_errors() {
         at_the_leader(&cluster, stable, async |leader| {
             let good_client = GoodClient::start(leader).await;
             good_client.assert_served().await;
-            let memory = Memory::of(leader);
+            let memory = Memory::new(leader);
             let hostile = channel_to(leader);
             let txn = "/etcdserverpb.KV/Txn";
             let internal = (Code::Internal, "grpc: failed to unmarshal the received message");
@@ -333,7 +333,7 @@ fn malformed_requests_get_specific_errors() {
                 ),
                 ("a transaction too deep to decode", txn, nested(60), internal),
                 ("a very deep transaction", txn, nested(3_000), internal),
-                ("groups within groups", txn, group(100_000), internal),
+                ("nested protobuf groups", txn, group(100_000), internal),
                 (
                     "unterminated groups in a lock request",
                     "/v3lockpb.Lock/Lock",
@@ -341,7 +341,7 @@ fn malformed_requests_get_specific_errors() {
                     internal,
                 ),
                 (
-                    "groups in an election",
+                    "unterminated groups in a campaign request",
                     "/v3electionpb.Election/Campaign",
                     group(1 << 20),
                     internal,
@@ -359,7 +359,7 @@ fn malformed_requests_get_specific_errors() {
                     internal,
                 ),
                 (
-                    "noise",
+                    "invalid protobuf bytes",
                     "/etcdserverpb.Lease/LeaseGrant",
                     vec![0xc5; 4_096],
                     internal,
@@ -384,7 +384,7 @@ fn malformed_requests_get_specific_errors() {
                 ),
             ];
             for (case, path, message, (code, text)) in cases {
-                // Send more at once than the replica has threads.
+                // Send more concurrent calls than the replica has threads.
                 let calls = (0..8).map(|_| raw_call(&hostile, path, message.clone()));
                 for response in join_all(calls).await {
                     let status = response.expect_err(case);

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::support::{LONG, channel};
+use crate::support::{LONG_TIMEOUT, channel};
 
 /// The number of rounds that the well-behaved client must complete in each check.
 pub(super) const SERVED: u64 = 20;
@@ -45,7 +45,7 @@ pub(super) struct Memory<'a> {
 }
 
 impl<'a> Memory<'a> {
-    pub(super) fn of(process: &'a Process) -> Self {
+    pub(super) fn new(process: &'a Process) -> Self {
         let before = mib(process, "VmRSS:");
         Self { process, before }
     }
@@ -93,7 +93,6 @@ impl GoodClient {
         }
     }
 
-    /// Checks that the client is still making progress.
     pub(super) async fn assert_served(&self) {
         let before = self.served.load(Ordering::Relaxed);
         let served = async {
@@ -106,7 +105,7 @@ impl GoodClient {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG, served).await.expect("the client makes progress");
+        timeout(LONG_TIMEOUT, served).await.expect("the client makes progress");
     }
 
     /// Stops the client, and checks that none of its calls failed and that its lease still exists.
@@ -145,7 +144,7 @@ pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> R
             let responses = with_timeout(leases.lease_keep_alive(requests)).await?;
             let response = with_timeout(responses.into_inner().message()).await?;
             if response.is_none_or(|response| response.ttl <= 0) {
-                return Err(Status::data_loss("its lease is gone"));
+                return Err(Status::data_loss("the lease is gone"));
             }
         }
         served.fetch_add(1, Ordering::Relaxed);
@@ -154,7 +153,7 @@ pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> R
 }
 
 pub(super) async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let response = timeout(LONG, call).await;
+    let response = timeout(LONG_TIMEOUT, call).await;
     response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
 }
 

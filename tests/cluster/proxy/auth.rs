@@ -1,4 +1,4 @@
-//! Logins, TLS and request ids.
+//! Logins, TLS and request ids through `quorate proxy`. A request id lets it resend a write safely.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 
 use super::process::{Proxy, channel, free_address, http};
 use super::{freeze, get, next, put, range, watch, with_headers};
-use crate::support::{LONG, PROGRAM, TestCluster, test_dir};
+use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, test_dir};
 
 const REQUEST_ID: &str = "quorate-request-id";
 
@@ -113,11 +113,11 @@ async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
     let mut kv = KvClient::new(direct);
     let first = with_headers(swap("secret", "hidden"), &[("token", &root)]);
     kv.put(first).await.unwrap();
-    let roots = with_headers(
+    let by_root = with_headers(
         swap("secret", "hidden"),
         &[("token", &root), (REQUEST_ID, "abc/1/1")],
     );
-    assert!(kv.put(roots).await.unwrap().into_inner().prev_kv.is_some());
+    assert!(kv.put(by_root).await.unwrap().into_inner().prev_kv.is_some());
 
     // Another user's write with the same request id is a separate write. Its value is too large for a cached
     // result.
@@ -140,7 +140,7 @@ async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_token_and_its_watch_survive_a_switch() {
+async fn an_old_token_and_its_watch_survive_a_replica_switch() {
     const TOKEN_TTL: Duration = Duration::from_secs(3);
     let cluster = TestCluster::with(3, |plan| plan.argument("--auth-token-ttl=3")).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
@@ -201,7 +201,7 @@ async fn no_client_becomes_the_user_of_the_proxys_certificate() {
         identity: Some((paths.cert, paths.key)),
     };
     let network = ClientTls::load(&files).unwrap().network(Arc::new(Tcp));
-    let certified = connect_lazy(&channel_endpoint(&cluster.seeds()[0], LONG).unwrap(), network);
+    let certified = connect_lazy(&channel_endpoint(&cluster.seeds()[0], LONG_TIMEOUT).unwrap(), network);
     KvClient::new(certified)
         .put(put("secret"))
         .await

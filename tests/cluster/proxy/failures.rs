@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::process::{Proxy, channel, free_address, http};
 use super::traffic::Traffic;
 use super::{freeze, get, next, put, replica_in_use, watch, with_headers};
-use crate::support::{LONG, PROGRAM, TestCluster, kill, terminate, test_dir, until, wait_for_exit};
+use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, kill, terminate, test_dir, until, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
@@ -31,7 +31,7 @@ async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
                 "freeze" => victim.pause().unwrap(),
                 _ => victim.terminate().unwrap(),
             }
-            proxy.replica(victim.node().0).await;
+            proxy.replica_other_than(victim.node().0).await;
             traffic.progress().await;
             if fault == "freeze" {
                 victim.resume().unwrap();
@@ -39,7 +39,7 @@ async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
                 wait_for_exit(victim).await;
                 victim.start().unwrap();
             }
-            cluster.ready(LONG).await.unwrap();
+            cluster.ready(LONG_TIMEOUT).await.unwrap();
             traffic.progress().await;
         }
     }
@@ -47,7 +47,7 @@ async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quiet_watch_survives_a_compaction_and_a_switch() {
+async fn a_quiet_watch_survives_a_compaction_and_a_replica_switch() {
     let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let mut kv = KvClient::new(proxy.channel());
@@ -61,7 +61,7 @@ async fn a_quiet_watch_survives_a_compaction_and_a_switch() {
     kv.compact(CompactionRequest { revision, physical })
         .await
         .unwrap();
-    // Four of the proxy's progress intervals.
+    // Wait for four of the intervals at which the proxy requests watch progress.
     sleep(Duration::from_secs(2)).await;
     freeze(&cluster, &proxy).await;
     kv.put(put("quiet")).await.unwrap();
@@ -81,7 +81,7 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     for process in cluster.processes() {
         kill(process).await;
     }
-    let error = timeout(LONG, requires_leader.message())
+    let error = timeout(LONG_TIMEOUT, requires_leader.message())
         .await
         .unwrap()
         .unwrap_err();
@@ -152,7 +152,7 @@ mod upgrade {
         frozen.pause().unwrap();
         let mut writer = kv.clone();
         let write = tokio::spawn(async move { writer.put(put("key")).await });
-        proxy.replica(frozen.node().0).await;
+        proxy.replica_other_than(frozen.node().0).await;
         kv.put(put("other")).await.unwrap();
         assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 1);
         frozen.resume().unwrap();
@@ -166,7 +166,7 @@ mod upgrade {
             );
         }
 
-        // The proxy moves to the first upgraded replica. From the second on, it can resend.
+        // The proxy moves to the first upgraded replica. Once two are upgraded, it can resend writes.
         std::fs::remove_file(&program).unwrap();
         std::os::unix::fs::symlink(PROGRAM, &program).unwrap();
         let old = replica_in_use(&cluster, &proxy).await;
@@ -177,7 +177,7 @@ mod upgrade {
         {
             terminate(process).await;
             cluster.restart(process).await;
-            until(async || proxy.replica(0).await != old.node().0).await;
+            until(async || proxy.replica_other_than(0).await != old.node().0).await;
         }
         let traffic = Traffic::start(&proxy).await;
         terminate(old).await;

@@ -1,4 +1,4 @@
-//! `quorate proxy --fence-ttl`: the program is dead before its leases end.
+//! Fencing by `quorate proxy --fence-ttl`: the proxy's child program is killed before its leases end.
 
 use std::time::Duration;
 
@@ -26,7 +26,6 @@ const FENCE_TTL: Duration = Duration::from_secs(6);
 const TTL_S: i64 = 600;
 const KILLED: Option<i32> = Some(128 + 9);
 
-/// Grants a lease and renews it once.
 async fn grant_and_renew(channel: &Channel, ttl: i64, headers: &[(&'static str, &str)]) -> i64 {
     let mut leases = LeaseClient::new(channel.clone());
     let grant = with_headers(LeaseGrantRequest { id: 0, ttl }, headers);
@@ -46,7 +45,7 @@ async fn exists(address: &str, id: i64, headers: &[(&'static str, &str)]) -> boo
     time.unwrap().into_inner().ttl >= 0
 }
 
-/// `tests/full` skips the test by its name.
+/// The child program that the other tests start. `tests/full` skips this test by its name.
 #[tokio::test]
 #[ignore = "other tests start it as a process"]
 async fn keeps_a_lease_until_it_is_killed() {

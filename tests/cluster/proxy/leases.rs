@@ -1,7 +1,7 @@
-//! The lease policy behind a proxy.
+//! Early revocation of disconnected clients' leases (the lease policy), behind `quorate proxy`.
 //!
 //! To show that a lease survives, a test disconnects another holder afterwards and waits until that lease is
-//! revoked. This proves that enough time has passed.
+//! revoked. This "control revocation" proves that enough time has passed.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -36,7 +36,7 @@ async fn cluster() -> TestCluster {
     .await
 }
 
-/// Grants a lease with a key of its own.
+/// Grants a lease and attaches a key to it.
 pub(super) async fn grant(address: &str, id: i64) {
     let channel = channel(address);
     LeaseClient::new(channel.clone())
@@ -100,13 +100,13 @@ async fn wait_for_control_revocation(address: &str, lease: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_client_that_dies_loses_its_lease_also_after_a_switch() {
+async fn only_the_client_that_dies_loses_its_lease_even_after_a_replica_switch() {
     let cluster = cluster().await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let address = &proxy.address;
     let (dying, mut living) = (Holder::new(address, 1).await, Holder::new(address, 2).await);
     sleep(BIND_TIME).await;
-    // The freeze is too brief for the replica to distrust the connections that close meanwhile. Neither
+    // After so short a freeze, the replica still treats a closed connection as a disconnect. Neither
     // client renews afterwards.
     freeze(&cluster, &proxy).await.resume().unwrap();
     wait_for_control_revocation(address, 3).await;

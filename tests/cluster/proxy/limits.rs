@@ -1,4 +1,4 @@
-//! Large messages and clients that do not read.
+//! How `quorate proxy` handles large messages, and clients that do not read.
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{PutRequest, RangeRequest};

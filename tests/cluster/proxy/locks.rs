@@ -8,10 +8,10 @@ use quorate_api::v3lockpb::{LockRequest, UnlockRequest};
 use super::leases::grant;
 use super::process::Proxy;
 use super::{freeze, get, next};
-use crate::support::{LONG, TestCluster, until};
+use crate::support::{LONG_TIMEOUT, TestCluster, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waiters_keep_their_order_and_a_replica_that_wakes_up_takes_no_lock_away() {
+async fn waiters_keep_their_order_and_a_resumed_replica_releases_no_lock() {
     let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let channel = proxy.channel();
@@ -35,7 +35,7 @@ async fn waiters_keep_their_order_and_a_replica_that_wakes_up_takes_no_lock_away
     locks.unlock(UnlockRequest { key }).await.unwrap();
     let key = second.await.unwrap().unwrap().into_inner().key;
     frozen.resume().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    cluster.ready(LONG_TIMEOUT).await.unwrap();
     freeze(&cluster, &proxy).await;
     assert!(get(&channel, "lock/2").await.is_some() && !last.is_finished());
     locks.unlock(UnlockRequest { key }).await.unwrap();

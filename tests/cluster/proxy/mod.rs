@@ -1,4 +1,4 @@
-//! Clients behind `quorate proxy`.
+//! Tests of etcd clients that connect through `quorate proxy`, and their shared helpers.
 
 mod auth;
 mod failures;
@@ -21,18 +21,18 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use crate::support::{LONG, TestCluster};
+use crate::support::{LONG_TIMEOUT, TestCluster};
 use process::Proxy;
 
 async fn replica_in_use<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
-    cluster.process_of(NodeId(proxy.replica(0).await)).unwrap()
+    cluster.process_of(NodeId(proxy.replica_other_than(0).await)).unwrap()
 }
 
 /// Freezes the replica that the proxy uses, and waits until the proxy has switched. The replica stays frozen.
 async fn freeze<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
     let replica = replica_in_use(cluster, proxy).await;
     replica.pause().unwrap();
-    proxy.replica(replica.node().0).await;
+    proxy.replica_other_than(replica.node().0).await;
     replica
 }
 
@@ -64,7 +64,7 @@ fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
 }
 
 async fn next<T>(stream: &mut Streaming<T>) -> T {
-    let message = timeout(LONG, stream.message()).await.expect("a message arrives");
+    let message = timeout(LONG_TIMEOUT, stream.message()).await.expect("a message arrives");
     message.unwrap().expect("the stream stays open")
 }
 

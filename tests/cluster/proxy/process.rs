@@ -1,5 +1,5 @@
 //! `quorate proxy` as a process. The tests in `tests/etcd` and `tests/faults` use it too.
-#![allow(dead_code, reason = "each test program uses a part")]
+#![allow(dead_code, reason = "each test binary uses only some of these helpers")]
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-const LONG: Duration = Duration::from_secs(90);
+const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A running proxy. Dropping it kills the process, and prints its log if the test has failed.
 pub(crate) struct Proxy {
@@ -28,14 +28,14 @@ pub(crate) fn free_address() -> String {
     )
 }
 
-/// A channel with a connection of its own.
+/// Returns a channel that shares its connection with no other channel.
 pub(crate) fn channel(address: &str) -> Channel {
     Endpoint::from_shared(format!("http://{address}"))
         .expect("the address is valid")
         .connect_lazy()
 }
 
-/// The whole response to an HTTP request, or nothing if there is none.
+/// Sends an HTTP request. Returns the whole response, or an empty string if the request fails.
 pub(crate) async fn http(address: &str, method_and_path: &str, body: &str) -> String {
     let mut response = String::new();
     let request = format!(
@@ -82,7 +82,7 @@ impl Proxy {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(LONG, waiting)
+        timeout(LONG_TIMEOUT, waiting)
             .await
             .expect("the proxy's readiness changes");
     }
@@ -103,8 +103,8 @@ impl Proxy {
             .expect("the metric is a number")
     }
 
-    /// Waits until the proxy uses a replica other than `other_than`, and returns its node id.
-    pub(crate) async fn replica(&self, other_than: u64) -> u64 {
+    /// Waits until the proxy uses a replica other than `other_than`, and returns its id. 0 excludes none.
+    pub(crate) async fn replica_other_than(&self, other_than: u64) -> u64 {
         let waiting = async {
             loop {
                 match self.metric("replica").await {
@@ -113,7 +113,7 @@ impl Proxy {
                 }
             }
         };
-        timeout(LONG, waiting)
+        timeout(LONG_TIMEOUT, waiting)
             .await
             .expect("the proxy uses another replica")
     }
@@ -127,7 +127,7 @@ impl Proxy {
     }
 
     pub(crate) async fn exited(&mut self) -> ExitStatus {
-        timeout(LONG, self.child.wait())
+        timeout(LONG_TIMEOUT, self.child.wait())
             .await
             .expect("the proxy exits")
             .expect("the exit status is read")

@@ -1,4 +1,4 @@
-//! `quorate proxy -- PROGRAM`.
+//! Tests of `quorate proxy -- PROGRAM`, which runs a child program and revokes its leases when it exits.
 
 use std::path::Path;
 use std::time::Instant;
@@ -59,8 +59,8 @@ pub(super) fn is_running(pid: Pid) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leases_of_a_program_end_with_it_and_no_others() {
-    // Without the lease policy, only the proxy can end a lease early.
+async fn only_the_leases_that_a_program_keeps_alive_end_with_it() {
+    // Early revocation is off in this cluster, so only the proxy can end a lease early.
     let (cluster, directory) = (TestCluster::start(1).await, test_dir());
     let direct = &cluster.seeds()[0];
     let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
@@ -69,13 +69,13 @@ async fn the_leases_of_a_program_end_with_it_and_no_others() {
     let killed = Instant::now();
     until(async || !lease_exists(direct, 1).await).await;
     println!("the lease ended {:?} after the kill", killed.elapsed());
-    assert!(!is_running(child), "a part of the program outlived its lease");
+    assert!(!is_running(child), "the program's child outlived the lease");
     assert_eq!(proxy.exited().await.code(), Some(128 + 9));
     assert!(lease_exists(direct, 2).await && lease_exists(direct, 3).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_signal_goes_to_the_program_and_a_killed_proxy_takes_it_along() {
+async fn signals_are_forwarded_to_the_program_and_it_dies_with_the_proxy() {
     for (signal, code) in [(Signal::TERM, Some(128 + 15)), (Signal::KILL, None)] {
         let (cluster, directory) = (TestCluster::start(1).await, test_dir());
         let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;

@@ -1,4 +1,4 @@
-//! Clients behind a proxy that tolerate no failure. `tests/faults` uses them too.
+//! A workload through `quorate proxy`, in which no call may fail. `tests/faults` uses it too.
 
 use std::time::{Duration, Instant};
 
@@ -13,9 +13,9 @@ use tonic::transport::Channel;
 
 use super::process::Proxy;
 
-const LONG: Duration = Duration::from_secs(90);
+const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 const WATCHERS: usize = 4;
-/// Enough that a fault nearly always hits writes that are applied and not yet acknowledged.
+/// Enough counter tasks that a fault nearly always hits writes that are applied and not yet acknowledged.
 const COUNTERS: usize = 8;
 
 pub(crate) struct Traffic {
@@ -64,7 +64,7 @@ impl Traffic {
             pause: Duration::from_millis(5),
             seed: 1,
         };
-        let load = EtcdLoad::start(std::slice::from_ref(&proxy.address), options, LONG)
+        let load = EtcdLoad::start(std::slice::from_ref(&proxy.address), options, LONG_TIMEOUT)
             .await
             .unwrap();
         let stop = watch::Sender::new(false);
@@ -76,13 +76,13 @@ impl Traffic {
     }
 
     pub(crate) async fn progress(&self) {
-        self.load.progress(60, LONG).await.unwrap();
+        self.load.progress(60, LONG_TIMEOUT).await.unwrap();
     }
 
     pub(crate) async fn check(self, proxy: &Proxy) {
         self.stop.send_replace(true);
         let counted = self.counters.join_all().await;
-        let recorded = self.load.finish(LONG).await.unwrap();
+        let recorded = self.load.finish(LONG_TIMEOUT).await.unwrap();
         let violations = recorded.violations();
         assert!(
             violations.is_empty(),
@@ -92,6 +92,7 @@ impl Traffic {
         for (key, verdict) in recorded.verdicts(1_000_000) {
             assert_eq!(verdict, Verdict::Linearizable, "{key}");
         }
+        // `told` is the outcome that the client saw.
         let failed = recorded
             .record
             .calls
@@ -111,7 +112,7 @@ impl Traffic {
             proxy.metric("retries_total").await,
             proxy.metric("resumed_streams_total").await,
         );
-        assert!(retries > 0 && resumed > 0, "no fault reached a client");
+        assert!(retries > 0 && resumed > 0, "no fault affected a call");
         println!(
             "{} recorded calls, {} events, {} counted puts, {retries} retries, {resumed} resumed streams, longest put {:?}",
             recorded.record.calls.len(),

@@ -20,14 +20,13 @@ use quorate_workers::{Name, Simulation};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{LONG, TestCluster, kill};
+use crate::support::{LONG_TIMEOUT, TestCluster, kill};
 use nodes::Nodes;
 use writer::Writer;
 
 const BOOKS: &str = "books";
 const SHARDS: u32 = 2;
 const REPLICAS: u32 = 2;
-/// The interval between polls of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts a simulated proxy that counts rows until it is aborted or a check fails.
@@ -51,7 +50,7 @@ fn leader_of_shard_0(nodes: &Nodes) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn search_always_finds_each_row_exactly_once() {
     let cluster = TestCluster::start(3).await;
-    let client = cluster.client().unwrap().with_deadline(LONG);
+    let client = cluster.client().unwrap().with_deadline(LONG_TIMEOUT);
     let nodes = Arc::new(Nodes::default());
     nodes.is_degraded.store(true, Ordering::SeqCst);
     let name = Name::with_default_prefix(v1::WorkerKind::DataNode, 1);

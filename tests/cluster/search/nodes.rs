@@ -9,7 +9,7 @@ use quorate_client::{Client, Place, Shard, ShardView, Worker, v1};
 use tokio::time::sleep;
 
 use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 /// The time it takes to load a segment.
 const LOADING: Duration = Duration::from_millis(10);
@@ -30,9 +30,7 @@ pub(super) struct NodeStates {
     pub(super) channels: BTreeMap<u32, BTreeMap<u64, u64>>,
     /// The loaded segments, as pairs of node name and segment id.
     loaded: BTreeSet<(String, u64)>,
-    /// The shard leaders, with their views.
     pub(super) shard_leaders: BTreeMap<LeaderKey, Shard>,
-    /// The nodes that have been killed.
     dead: BTreeSet<String>,
 }
 
@@ -64,12 +62,12 @@ impl NodeStates {
     fn search(&self, shard: u32, leader: &Shard) -> (Found, Arc<ShardView>) {
         let view = leader.view();
         let channel = self.channels.get(&shard).into_iter().flatten();
-        let here = channel
+        let rows_at_leader = channel
             .filter(|(id, _)| view.is_here(**id))
             .map(|(_, rows)| rows)
             .sum();
         let mut found = Found {
-            rows: here,
+            rows: rows_at_leader,
             missing: Vec::new(),
         };
         for segment in view.segments() {
@@ -91,12 +89,12 @@ impl Nodes {
     }
 
     pub(super) async fn start(self: &Arc<Self>, client: &Client, name: &str) -> Worker {
-        let (taking, leading, leaving) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
-        let (takes, leads, leaves) = (name.to_owned(), name.to_owned(), name.to_owned());
+        let (assign_nodes, lead_nodes, revoke_nodes) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
+        let (assign_name, lead_name, revoke_name) = (name.to_owned(), name.to_owned(), name.to_owned());
         let worker = Worker::builder(client, v1::WorkerKind::QueryNode, name, format!("{name}:21123"));
         let worker = worker
             .on_assign(move |assignment, _| {
-                let (nodes, name) = (Arc::clone(&taking), takes.clone());
+                let (nodes, name) = (Arc::clone(&assign_nodes), assign_name.clone());
                 async move {
                     sleep(LOADING).await;
                     let segment = assignment.work.unwrap_or_default().segment_id;
@@ -108,7 +106,7 @@ impl Nodes {
                 }
             })
             .on_lead(move |shard, _| {
-                let (nodes, name) = (Arc::clone(&leading), leads.clone());
+                let (nodes, name) = (Arc::clone(&lead_nodes), lead_name.clone());
                 async move {
                     sleep(LOADING).await;
                     let work = shard.assignment().work.unwrap_or_default();
@@ -123,13 +121,13 @@ impl Nodes {
             })
             .on_revoke(move |assignment| {
                 let work = assignment.work.unwrap_or_default();
-                let mut states = leaving.states();
+                let mut states = revoke_nodes.states();
                 if work.kind() == v1::WorkKind::QuerySegment {
-                    states.loaded.remove(&(leaves.clone(), work.segment_id));
+                    states.loaded.remove(&(revoke_name.clone(), work.segment_id));
                 } else {
                     states
                         .shard_leaders
-                        .remove(&(leaves.clone(), work.replica_id, work.shard));
+                        .remove(&(revoke_name.clone(), work.replica_id, work.shard));
                 }
                 async {}
             });
@@ -172,14 +170,14 @@ impl Nodes {
         for leader in leaders {
             let mut before = None;
             while let Err(missed) = self.search(&leader) {
-                let is_known = before == Some(missed.view.clone());
+                let is_same_view = before == Some(missed.view.clone());
                 assert!(
-                    !is_known || missed.was_degraded,
+                    !is_same_view || missed.was_degraded,
                     "rows are missed by {leader:?}: {missed:#?}"
                 );
                 // A node may have just released a segment. Retry with the newest view, or give up if the
                 // leader has changed.
-                if is_known || missed.view.is_none() || !self.leaders(client).await.contains(&leader) {
+                if is_same_view || missed.view.is_none() || !self.leaders(client).await.contains(&leader) {
                     missing = Some(format!("{leader:?}: {missed:?}"));
                     break;
                 }
@@ -222,7 +220,7 @@ impl Nodes {
     pub(super) async fn wait_until_recovered(&self, client: &Client, when: &str) {
         let begun = Instant::now();
         while let Some(missing) = self.count(client).await {
-            assert!(begun.elapsed() < LONG, "{when}: {missing}");
+            assert!(begun.elapsed() < LONG_TIMEOUT, "{when}: {missing}");
             sleep(POLL_INTERVAL).await;
         }
         self.is_degraded.store(false, Ordering::SeqCst);

@@ -9,12 +9,11 @@ use tokio::time::sleep;
 
 use super::nodes::Nodes;
 use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
-use crate::support::{LONG, create_collection};
+use crate::support::{LONG_TIMEOUT, create_collection};
 
 /// The number of rows in each insert into a shard.
 const ROWS: u64 = 1_000;
 
-/// The writer of the test's collection.
 pub(super) struct Writer {
     client: Client,
     nodes: Arc<Nodes>,
@@ -49,6 +48,7 @@ impl Writer {
         let assigned = self.client.data().assign_segment(request).await.unwrap().assigned;
         let mut states = self.nodes.states();
         for assigned in assigned {
+            // `wanted` is the index of the request's entry, which equals the shard.
             let channel = states.channels.entry(assigned.wanted).or_default();
             *channel.entry(assigned.segment_id).or_default() += assigned.rows;
         }
@@ -78,7 +78,7 @@ impl Writer {
         let begun = Instant::now();
         for shard in 0..SHARDS {
             while self.segments(shard, v1::SegmentState::Flushed).await.len() != segments {
-                assert!(begun.elapsed() < LONG, "nothing is flushed");
+                assert!(begun.elapsed() < LONG_TIMEOUT, "nothing is flushed");
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -112,13 +112,11 @@ impl Writer {
         }
     }
 
-    /// Drains a node, so that all its assignments move to other nodes.
     pub(super) async fn drain(&self, name: &str, worker: Worker) {
-        let left = worker.drain(LONG).await.unwrap();
+        let left = worker.drain(LONG_TIMEOUT).await.unwrap();
         assert_eq!(left, 0, "{name} is not empty");
     }
 
-    /// Loads the collection.
     pub(super) async fn load(&self) {
         let load = v1::LoadCollectionRequest {
             collection: BOOKS.to_owned(),

@@ -168,7 +168,7 @@ impl Writes {
     ) -> Result<oneshot::Receiver<Reply>, Error> {
         let failure = Failure::of(status);
         // Whether a copy other than the one that just failed may have been executed.
-        let unknown = queued.deliveries.unknown_count() > 1;
+        let in_doubt = queued.deliveries.unknown_count() > 1;
         if !failure.may_be_executed() {
             queued.deliveries.record_not_executed();
         }
@@ -186,7 +186,7 @@ impl Writes {
                         .request_ids
                         .on_client_evicted(&queued.request_id);
                 }
-                if unknown {
+                if in_doubt {
                     return Err(Error::Unavailable {
                         outcome: Outcome::Unknown,
                         why: format!("{name}: the cluster evicted this client while the write was in flight"),
@@ -198,7 +198,7 @@ impl Writes {
                 queued.ids_used += 1;
                 queued.request_id = self.handle.core().request_ids.next_id(deadline).await?;
             }
-            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_) if unknown => {
+            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_) if in_doubt => {
                 return Err(Error::Unavailable {
                     outcome: Outcome::Unknown,
                     why: format!(

@@ -30,7 +30,7 @@ pub(super) struct QueuedWrite {
     /// How many request ids the write has used.
     pub(super) ids_used: u32,
     pub(super) deliveries: Arc<DeliveryCount>,
-    /// Its slot among the writes in flight, which is freed when the write is dropped.
+    /// The write's slot among the writes in flight, which is freed when the write is dropped.
     pub(super) _slot: OwnedSemaphorePermit,
 }
 
@@ -70,7 +70,7 @@ impl DeliveryCount {
 
     /// The number of copies that were sent and not reported as not executed.
     pub(super) fn unknown_count(&self) -> u32 {
-        // Load `not_executed` first. A copy is counted as sent before that, so a race can only make the
+        // Load `not_executed` first. A copy is always counted as sent first, so a race can only make the
         // result too high.
         let not_executed = self.not_executed.load(Ordering::Acquire);
         self.sent.load(Ordering::Acquire).saturating_sub(not_executed)
@@ -192,7 +192,7 @@ impl WriteSender {
         }
     }
 
-    /// Notifies the topology if the oldest response is late. Returns when to check again.
+    /// Reports a late response to the topology, as the leader may be gone. Returns the next check time.
     fn check_late(&self) -> Instant {
         let now = Instant::now();
         let due = self.in_flight.oldest().map(|oldest| oldest.since + LATE_AFTER);

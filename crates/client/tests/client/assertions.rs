@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::{Error, Outcome};
 use tokio::time::Instant;
 
-/// Shorter than any pause of the client, so a call that is this fast has waited for no timer.
+/// Shorter than any retry delay of the client, so a call that is this fast has waited for no timer.
 pub(crate) const AT_ONCE: Duration = Duration::from_millis(25);
 
 #[track_caller]

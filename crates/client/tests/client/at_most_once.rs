@@ -14,7 +14,7 @@ use crate::model::{not_leader, rejected};
 use crate::replica::Rule;
 
 fn lost() -> Status {
-    Status::unavailable("the connection broke after it was executed")
+    Status::unavailable("the connection broke after the write was executed")
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,7 +48,7 @@ async fn concurrent_callers_share_one_registration() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_the_registering_caller_times_out_the_next_one_registers() {
+async fn when_the_registering_caller_times_out_the_next_caller_registers() {
     let cluster = Cluster::leaderless(3).await;
     let client = cluster.client();
     let first = spawn_allocate(&client.with_deadline(Duration::from_millis(100)), 1);
@@ -64,7 +64,7 @@ async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
     let cluster = Cluster::three().await;
     cluster.model().answers_max = 8;
     let client = cluster.client();
-    // The first is stuck for a while and holds the floor down.
+    // The first write hangs, so the client's `floor` (its lowest pending sequence number) cannot advance.
     cluster[1].script([Rule::Hang]);
     let stuck = spawn_allocate(&client.with_deadline(Duration::from_secs(2)), 1);
     cluster[1].script_consumed().await;
@@ -82,7 +82,7 @@ async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_write_settles_its_request_id_which_is_never_reused() {
+async fn a_cancelled_write_releases_its_request_id_which_is_never_reused() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -142,12 +142,12 @@ async fn an_evicted_client_does_not_retry_a_write_that_may_have_been_executed() 
         .await
         .expect_err("the outcome is unknown");
     assert_unavailable(&error, Outcome::Unknown);
-    assert_eq!(cluster.model().executed.len(), 2, "it was not executed again");
+    assert_eq!(cluster.model().executed.len(), 2, "no write was repeated");
     client
         .ids()
         .allocate(1)
         .await
-        .expect("the next write is a new client's");
+        .expect("the client registers again for the next write");
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +170,7 @@ async fn an_evicted_request_id_is_replaced_only_if_the_write_was_not_executed() 
     let client = cluster.client();
     cluster[1].script([Rule::Fail(rejected(v1::Reason::RequestForgotten))]);
     client.ids().allocate(1).await.expect("allocated");
-    assert_eq!(sequences(cluster.model()), [2], "under the next number");
+    assert_eq!(sequences(cluster.model()), [2], "the retry used a new id");
 
     let forgotten = Rule::Fail(rejected(v1::Reason::RequestForgotten));
     cluster[1].script([Rule::ExecuteThenFail(lost()), forgotten]);

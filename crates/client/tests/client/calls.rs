@@ -42,12 +42,12 @@ async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
     let error = short_deadline
         .has_collection(has_collection("books"))
         .await
-        .expect_err("dead");
+        .expect_err("the replica is dead");
     assert_unavailable(&error, Outcome::NotExecuted);
 }
 
 #[tokio::test(start_paused = true)]
-async fn overload_is_waited_out() {
+async fn an_overloaded_leader_is_retried_after_its_delay() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -67,7 +67,7 @@ async fn overload_is_waited_out() {
     assert_eq!(
         started.elapsed(),
         Duration::from_secs(10),
-        "bounded by the deadline"
+        "the wait ends at the deadline"
     );
     assert_unavailable(&error, Outcome::NotExecuted);
     assert!(error.to_string().contains("busy"), "{error}");
@@ -168,7 +168,7 @@ async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tr
     cluster.kill(1);
     leader_lost(&client).await;
     let started = Instant::now();
-    let error = client.ids().allocate(1).await.expect_err("no way to the leader");
+    let error = client.ids().allocate(1).await.expect_err("the leader is dead");
     assert_eq!(started.elapsed(), Duration::from_secs(10));
     let text = error.to_string();
     assert_unavailable(&error, Outcome::NotExecuted);
@@ -222,7 +222,7 @@ async fn status_goes_to_the_named_replica() {
         .cluster()
         .status(NodeId(2))
         .await
-        .expect_err("dead");
+        .expect_err("the replica is dead");
     assert!(error.to_string().contains("q2:2379: Unavailable"), "{error}");
 }
 
@@ -267,7 +267,7 @@ async fn a_transfer_is_not_retried_at_another_replica_that_took_over() {
     cluster.elect(2, 2);
     let leader = transfer.await.expect("no panic").expect("transferred");
     assert_eq!((leader.node, leader.term.0), (NodeId(2), 2));
-    assert_eq!(cluster[2].rules_left(), 1, "it was not asked");
+    assert_eq!(cluster[2].rules_left(), 1, "replica 2 got no request");
 }
 
 #[tokio::test(start_paused = true)]
@@ -291,6 +291,6 @@ async fn calls_wait_until_the_cluster_starts() {
     cluster.restart_all().await;
     let result = timeout(Duration::from_secs(3), call)
         .await
-        .expect("within the back-off");
+        .expect("the call ends within one retry delay");
     result.expect("no panic").expect("allocated");
 }

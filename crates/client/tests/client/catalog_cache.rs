@@ -82,7 +82,7 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
     let message = lookup_error(&catalog);
     assert!(message.contains("for 20.1s"), "{message}");
     let any_age = catalog.with_age_max(Duration::MAX);
-    assert!(any_age.collection("", "books").expect("of any age").is_some());
+    assert!(any_age.collection("", "books").expect("no age limit").is_some());
     let missed = timeout(Duration::from_secs(60), catalog.reached(6)).await;
     let missed = missed
         .expect("within the client's deadline")
@@ -99,7 +99,7 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
         .catalog()
         .reached(6)
         .await
-        .expect("another replica delivers it");
+        .expect("another replica delivers revision 6");
     assert!(is_cached(&catalog, "maps"));
     assert!(is_cached(&catalog, "books"));
 

@@ -26,7 +26,7 @@ const SEEDS: u64 = 24;
 const WRITERS: usize = 12;
 const FAULTS_FOR: Duration = Duration::from_secs(20);
 
-/// What one run did, for comparison between runs.
+/// A run's request ids (client, sequence, lowest pending sequence) and counts, for comparison between runs.
 #[derive(Debug, PartialEq, Eq)]
 struct Trace {
     arrived: Vec<(Vec<u8>, u64, u64)>,
@@ -228,13 +228,13 @@ async fn run() -> Trace {
 
     // Everything recovers. The first write may still find that the cluster has evicted the client.
     let _ = client.ids().allocate(1).await;
-    client.ids().allocate(1).await.expect("healed");
+    client.ids().allocate(1).await.expect("writes work again");
     let mut states = session.state();
     let ready = states.wait_for(|state| *state == SessionState::Ready);
     timeout(Duration::from_secs(10), ready)
         .await
         .expect("resumed")
-        .expect("kept");
+        .expect("the keepalive task is running");
     assert_eq!(cluster.model().sessions.values().collect::<Vec<_>>(), [&epoch.0]);
     client.close().await;
 

@@ -70,8 +70,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a replica that no member list includes.
-    pub(crate) async fn newcomer(&self, node: u64) -> Replica {
+    pub(crate) async fn start_unlisted_replica(&self, node: u64) -> Replica {
         let replica = Replica::new(node, 3, Arc::clone(&self.model));
         replica.serve(&self.network, &address(node)).await;
         replica

@@ -37,7 +37,7 @@ async fn a_new_leader_is_pushed_and_requests_go_there_without_a_redirect() {
     leader
         .wait_for(|l| l.as_ref().is_some_and(|l| l.node == NodeId(2)))
         .await
-        .expect("pushed");
+        .expect("the new leader is reported");
     let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
     assert_within(started, AT_ONCE);
@@ -53,7 +53,7 @@ async fn a_redirect_is_followed_at_once() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    // Only the old and the new leader know yet; nothing has been pushed for the redirect's term.
+    // The old leader redirects to replica 3 before the client has seen a topology report for term 2.
     cluster[1].script([Rule::Fail(not_leader(Some(hint(3, 2))))]);
     cluster[3].set_leader(2, Some(3));
     let started = Instant::now();
@@ -66,7 +66,7 @@ async fn a_redirect_to_an_unknown_replica_is_followed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    let newcomer = cluster.newcomer(4).await;
+    let newcomer = cluster.start_unlisted_replica(4).await;
     newcomer.set_leader(2, Some(4));
     cluster[1].script([Rule::Fail(not_leader(Some(hint(4, 2))))]);
     let started = Instant::now();
@@ -174,7 +174,7 @@ async fn requests_in_flight_survive_the_leaders_death_and_are_executed_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_replicas_that_disagree_the_higher_term_is_followed() {
+async fn the_higher_term_is_followed_when_replicas_disagree() {
     let cluster = Cluster::leaderless(3).await;
     cluster[1].set_leader(4, Some(1));
     cluster[2].set_leader(5, Some(3));
@@ -186,7 +186,7 @@ async fn of_two_replicas_that_disagree_the_higher_term_is_followed() {
     leader
         .wait_for(|l| l.as_ref().is_some_and(|l| l.term.0 == 5))
         .await
-        .expect("known");
+        .expect("the client learns the new term");
     client.ids().allocate(1).await.expect("allocated");
     assert_eq!(leader.borrow().as_ref().map(|l| l.node), Some(NodeId(3)));
     assert_eq!(cluster[1].rules_left(), 2, "the old leader was not asked");
@@ -203,7 +203,7 @@ async fn an_old_leader_that_keeps_reporting_is_not_followed_again() {
     leader
         .wait_for(|l| l.as_ref().is_some_and(|l| l.term.0 == 2))
         .await
-        .expect("known");
+        .expect("the client learns the new term");
     // Cut off from the cluster, the old leader reports every five seconds that it leads in term 1.
     sleep(Duration::from_secs(30)).await;
     assert_eq!(leader.borrow().as_ref().map(|l| l.node), Some(NodeId(2)));
@@ -227,7 +227,7 @@ async fn a_request_during_an_election_is_held_by_a_replica_and_then_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_hangs_is_left_when_another_is_elected() {
+async fn the_client_switches_from_a_hanging_leader_after_an_election() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -237,7 +237,7 @@ async fn a_leader_that_hangs_is_left_when_another_is_elected() {
     cluster.elect(2, 2);
     let started = Instant::now();
     let ids = call.await.expect("no panic").expect("allocated");
-    assert_eq!(ids, 2..7, "the cached result");
+    assert_eq!(ids, 2..7, "the retry returns the cached result");
     assert_within(started, Duration::from_millis(50));
     assert_eq!(cluster.model().executed.len(), 2);
 }
@@ -256,7 +256,7 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
     let call = spawn_allocate(&client, 1);
     let write = writes.send(ids(1)).await.expect("sent");
     sleep(Duration::from_millis(8)).await;
-    assert_eq!(cluster[1].rules_left(), 0, "both wait for the old leader");
+    assert_eq!(cluster[1].rules_left(), 0, "both calls hang at the old leader");
     let started = Instant::now();
     cluster[2].set_leader(2, Some(2));
     cluster[3].set_leader(2, Some(2));
@@ -266,7 +266,7 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_probe_moves_to_another_replica_when_the_probed_one_becomes_the_leader() {
+async fn late_responses_reveal_each_new_leader_early_across_many_elections() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -278,7 +278,7 @@ async fn the_probe_moves_to_another_replica_when_the_probed_one_becomes_the_lead
         cluster[dead].script([Rule::Hang]);
         let call = spawn_allocate(&client, 1);
         sleep(Duration::from_millis(8)).await;
-        assert_eq!(cluster[dead].rules_left(), 0, "it waits for the old leader");
+        assert_eq!(cluster[dead].rules_left(), 0, "the call hangs at the old leader");
         let started = Instant::now();
         for node in (1..=3).filter(|node| *node != dead) {
             cluster[node].set_leader(term, Some(next));
@@ -292,7 +292,7 @@ async fn the_probe_moves_to_another_replica_when_the_probed_one_becomes_the_lead
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_leader_is_noticed_and_left() {
+async fn the_client_switches_from_an_unresponsive_leader() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -303,14 +303,14 @@ async fn a_silent_leader_is_noticed_and_left() {
     cluster[2].set_leader(2, Some(2));
     cluster[3].set_leader(2, Some(2));
     call.await.expect("no panic").expect("allocated");
-    // HTTP/2 pings find the dead connection; then it is only dialled now and then.
+    // HTTP/2 pings find the dead connection; after that, the dead host is dialled only occasionally.
     sleep(Duration::from_secs(10)).await;
     let leader = client.leader().borrow().clone();
     assert_eq!(leader.map(|l| l.node), Some(NodeId(2)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_connection_to_a_living_leader_costs_no_pause() {
+async fn a_broken_connection_to_a_living_leader_is_redialled_without_delay() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -324,14 +324,14 @@ async fn a_broken_connection_to_a_living_leader_costs_no_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_that_point_at_each_other_are_not_asked_in_a_loop() {
+async fn circular_redirects_are_retried_with_backoff() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     // The leader keeps redirecting to itself.
     cluster[1].script((0..1000).map(|_| Rule::Fail(not_leader(Some(hint(1, 1))))));
-    let error = client.ids().allocate(1).await.expect_err("no replica accepts it");
+    let error = client.ids().allocate(1).await.expect_err("always redirected");
     assert_unavailable(&error, Outcome::NotExecuted);
     let attempts = 1000 - cluster[1].rules_left();
-    assert!(attempts < 60, "{attempts} times in ten seconds");
+    assert!(attempts < 60, "{attempts} attempts in ten seconds");
 }

@@ -8,7 +8,7 @@ use quorate_api::v1::error_detail::Kind;
 use quorate_api::v1::{self, Reason};
 use tonic::{Code, Status};
 
-/// What all replicas agree on.
+/// The replicated state, and statistics for the tests' assertions.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     clients: BTreeMap<Vec<u8>, ClientRecord>,
@@ -20,14 +20,14 @@ pub(crate) struct Model {
     pub(crate) arrived: Vec<v1::RequestId>,
     /// The most results that were cached for one client at any time.
     pub(crate) cached_results_max: usize,
+    /// How many results the cluster promises to cache for each client.
     pub(crate) answers_max: u32,
     ids: u64,
     /// Epochs of the live sessions, by id.
     pub(crate) sessions: BTreeMap<u64, u64>,
     pub(crate) sessions_opened: u64,
-    /// The number of open session streams.
     pub(crate) open_streams: u32,
-    /// How often that number fell to zero.
+    /// How often the number of open session streams fell to zero.
     pub(crate) times_without_stream: u32,
     pub(crate) history: Vec<v1::WatchResponse>,
     pub(crate) compacted_below: u64,
@@ -36,11 +36,11 @@ pub(crate) struct Model {
 
 #[derive(Debug, Default)]
 struct ClientRecord {
+    /// The client's lowest pending sequence number. Results below it are discarded.
     floor: u64,
     results: BTreeMap<u64, WriteResult>,
 }
 
-/// The result of a write.
 #[derive(Debug, Clone)]
 pub(crate) enum WriteResult {
     Ids(v1::AllocIdResponse),
@@ -58,7 +58,7 @@ impl Model {
         self.clients.entry(client.to_vec()).or_default();
     }
 
-    /// Evicts all clients.
+    /// Evicts all clients, which then have to register again.
     pub(crate) fn evict(&mut self) {
         self.clients.clear();
     }

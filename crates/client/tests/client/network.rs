@@ -50,7 +50,6 @@ impl MemoryNetwork {
             .abort_all();
     }
 
-    /// How often `address` was dialled.
     pub(crate) fn dials(&self, address: &str) -> usize {
         self.0.lock().unwrap()[address].dials
     }
@@ -82,14 +81,14 @@ impl Network for MemoryNetwork {
             let Some(accepts) = &endpoint.accepts else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
-            let (ours, left) = duplex(BUFFER);
-            let (right, theirs) = duplex(BUFFER);
-            if accepts.send(theirs).is_err() {
+            let (client_end, left) = duplex(BUFFER);
+            let (right, server_end) = duplex(BUFFER);
+            if accepts.send(server_end).is_err() {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             let frozen = endpoint.frozen.subscribe();
             endpoint.relays.spawn(relay(left, right, frozen));
-            Ok(Stream::new(ours))
+            Ok(Stream::new(client_end))
         })
     }
 
@@ -105,17 +104,17 @@ impl Network for MemoryNetwork {
             });
             endpoint.accepts = Some(accepts);
             let address = address.to_owned();
-            Ok(Listener::new(Accepting { accepted, address }))
+            Ok(Listener::new(MemoryListener { accepted, address }))
         })
     }
 }
 
-struct Accepting {
+struct MemoryListener {
     accepted: mpsc::UnboundedReceiver<DuplexStream>,
     address: String,
 }
 
-impl Listen for Accepting {
+impl Listen for MemoryListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             match self.accepted.recv().await {

@@ -26,7 +26,6 @@ pub(crate) enum Rule {
     Fail(Status),
     /// Executes the request, and returns this error instead of the result.
     ExecuteThenFail(Status),
-    /// Executes the request and never responds.
     ExecuteThenHang,
     /// Neither executes the request nor responds.
     Hang,
@@ -41,9 +40,8 @@ pub(crate) struct Replica {
     rules: Arc<Mutex<VecDeque<Rule>>>,
     /// The replica does not repeat its topology report.
     quiet: watch::Sender<bool>,
-    /// Topology streams that are not `hurried` get changes a second late, as if the replica had many clients.
+    /// Topology changes arrive a second late, except on high-priority (`hurried`) streams.
     slow_topology: watch::Sender<bool>,
-    /// The errors with which the next write streams are rejected.
     stream_rejections: Arc<Mutex<VecDeque<Status>>>,
     /// Keepalives get no response.
     mute: watch::Sender<bool>,
@@ -134,7 +132,6 @@ impl Replica {
         self.delay.send_replace(delay);
     }
 
-    /// Rejects the next write stream with `status`.
     pub(crate) fn reject_next_stream(&self, status: Status) {
         self.stream_rejections.lock().unwrap().push_back(status);
     }
@@ -260,7 +257,7 @@ impl v1::cluster_server::Cluster for Replica {
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
         let is_low_priority = !request.get_ref().hurried;
         let topology = self.topology.subscribe();
-        // Repeated every five seconds, as the real one does.
+        // The topology report is repeated every five seconds, as a real replica does.
         let every = Duration::from_secs(5);
         let (quiet, slow_topology) = (self.quiet.subscribe(), self.slow_topology.subscribe());
         let repeated = stream::unfold((topology, true), move |(mut topology, first)| {
@@ -315,7 +312,7 @@ impl v1::sessions_server::Sessions for Replica {
             kind: Some(RequestKind::Open(open)),
         }) = requests.message().await?
         else {
-            return Err(Status::invalid_argument("open first"));
+            return Err(Status::invalid_argument("the first message must be Open"));
         };
         let delay = *self.delay.borrow();
         sleep(delay).await;

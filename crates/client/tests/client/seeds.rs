@@ -22,11 +22,11 @@ fn client_with(cluster: &Cluster, seeds: &[&str]) -> Client {
 async fn invalid_seeds_are_rejected_at_once() {
     let many: Vec<String> = (0..17).map(|n| format!("q{n}:1")).collect();
     let cases: &[(&str, Vec<String>)] = &[
-        ("none", vec![]),
+        ("no seeds", vec![]),
         ("no port", vec!["q1".to_owned()]),
-        ("a scheme", vec!["http://q1:2379".to_owned()]),
-        ("one wrong of two", vec!["q1:2379".to_owned(), String::new()]),
-        ("too many", many),
+        ("a URL scheme", vec!["http://q1:2379".to_owned()]),
+        ("an empty seed", vec!["q1:2379".to_owned(), String::new()]),
+        ("too many seeds", many),
     ];
     for (name, seeds) in cases {
         let error = Client::connect(seeds.iter().map(String::as_str)).expect_err("invalid seeds");
@@ -40,7 +40,7 @@ async fn invalid_seeds_are_rejected_at_once() {
 #[tokio::test(start_paused = true)]
 async fn one_good_seed_among_bad_ones_is_enough() {
     let cluster = Cluster::three().await;
-    // One accepts and never responds, one does not resolve, and one is not valid in a URI.
+    // The bad seeds: one accepts and never responds, one does not resolve, and one is not valid in a URI.
     let mut mute = cluster.network.listen("mute:1").await.expect("listening");
     tokio::spawn(async move {
         let mut held = Vec::new();
@@ -83,7 +83,7 @@ async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again()
         .with_deadline(Duration::from_secs(5))
         .ready()
         .await
-        .expect_err("mute");
+        .expect_err("the replica never responds");
     assert!(error.to_string().contains("no response within"), "{error}");
     cluster.network.freeze(&address(1), false);
     client.ids().allocate(1).await.expect("allocated");
@@ -101,7 +101,7 @@ async fn replicas_of_another_cluster_are_not_asked() {
     client.ready().await.expect("a leader");
     drop(client);
 
-    // Both are seeds. The first to respond decides the cluster, and the other is reported as foreign.
+    // The seeds belong to two clusters. The client uses the first to respond, and reports the other.
     let client = client_with(&cluster, &["other:1", "q1:2379"]);
     tokio::time::sleep(Duration::from_secs(3)).await;
     let error = client
@@ -191,7 +191,7 @@ async fn a_write_succeeds_over_tcp_through_a_seed_that_is_not_the_advertised_add
     let seed = listener.local_address().expect("an address");
     drop(listener);
     cluster[1].serve(&Tcp, &seed).await;
-    // It advertises an address that does not resolve from here, as behind a port forward.
+    // The replica advertises an address that does not resolve from here, as behind a port forward.
     cluster.elect(1, 1);
     let client = Client::connect([seed]).expect("a good seed");
     assert_eq!(client.ids().allocate(3).await.expect("allocated"), 1..4);

@@ -30,6 +30,7 @@ async fn until(session: &Session, wanted: impl Fn(&SessionState) -> bool) -> Ses
     *state.expect("the keepalive task is running")
 }
 
+/// Whether the session is disconnected, but not known to have expired.
 fn in_jeopardy(state: &SessionState) -> bool {
     matches!(state, SessionState::Jeopardy { .. })
 }
@@ -99,7 +100,7 @@ async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
     );
     assert!(
         session.confirmed_until() < Instant::now(),
-        "the confirmed time has passed"
+        "the last confirmed TTL has run out"
     );
     cluster.restart_all().await;
     until(&session, |state| *state == SessionState::Ready).await;
@@ -142,7 +143,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
     assert_eq!(
         cluster.model().times_without_stream,
         0,
-        "the leader would consider the worker dead"
+        "the session must always have a stream, or the leader would consider the worker dead"
     );
     cluster[1].ignore_keepalives(false);
     until(&session, |state| *state == SessionState::Ready).await;
@@ -151,7 +152,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
     assert_eq!(
         (model.open_streams, model.times_without_stream),
         (1, 0),
-        "it has moved to a new stream"
+        "the session has moved to a new stream"
     );
 }
 
@@ -176,7 +177,7 @@ async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_leader_is_left_when_another_is_elected() {
+async fn the_client_switches_from_an_unresponsive_leader() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = open(&client).await;

@@ -10,8 +10,7 @@ use crate::cluster::{Cluster, ids, spawn_allocate};
 use crate::model::overloaded;
 use crate::replica::Rule;
 
-/// Waits for all connections to close. The far end notices shortly after the last task that holds one has
-/// ended.
+/// Returns whether all connections close within 100 ms. A close takes a moment to reach the server.
 async fn no_connections(cluster: &Cluster) -> bool {
     for _ in 0..100 {
         if cluster.network.connections() == 0 {

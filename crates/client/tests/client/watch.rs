@@ -44,8 +44,8 @@ async fn revisions(watch: &mut Watch, last: u64) -> Vec<u64> {
     seen
 }
 
-/// Kills the one replica that serves a watch; returns it.
-fn kill_the_server(cluster: &Cluster, before: [usize; 3]) -> u64 {
+/// Kills the replica that has received more watch requests than its count in `before`, and returns its id.
+fn kill_serving_replica(cluster: &Cluster, before: [usize; 3]) -> u64 {
     let node = (1..=3)
         .zip(before)
         .find(|(node, before)| cluster[*node].watches() > *before);
@@ -63,13 +63,13 @@ async fn a_watch_resumes_at_another_replica_without_gap_or_repetition() {
     let mut watch = client.watch(from(2), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 5).await, [2, 3, 4, 5]);
 
-    let first = kill_the_server(&cluster, [0; 3]);
+    let first = kill_serving_replica(&cluster, [0; 3]);
     // The next replica repeats what was delivered already.
     cluster.model().history = vec![change(6), change(5), change(6), change(7)];
     assert_eq!(revisions(&mut watch, 7).await, [6, 7]);
 
     let before = [1, 2, 3].map(|node| if node == first { usize::MAX } else { 0 });
-    kill_the_server(&cluster, before);
+    kill_serving_replica(&cluster, before);
     cluster.model().history = (1..=9).map(change).collect();
     assert_eq!(revisions(&mut watch, 9).await, [8, 9]);
 }
@@ -84,7 +84,7 @@ async fn a_watch_outlives_the_whole_cluster() {
     cluster.kill_all();
     assert!(
         timeout(Duration::from_secs(100), watch.next()).await.is_err(),
-        "it waits"
+        "the watch waits while the cluster is down"
     );
     cluster.model().history.push(change(2));
     cluster.restart_all().await;
@@ -92,7 +92,7 @@ async fn a_watch_outlives_the_whole_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_falls_silent_is_left() {
+async fn a_watch_switches_from_an_unresponsive_replica() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -109,7 +109,7 @@ async fn a_replica_that_falls_silent_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_leaves_a_replica_whose_topology_stream_falls_silent() {
+async fn a_watch_switches_from_a_replica_whose_topology_stream_falls_silent() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -152,21 +152,21 @@ async fn a_watch_on_a_compacted_revision_restarts_if_configured_to() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_interrupted_state_is_reset() {
+async fn a_watch_resets_if_its_initial_state_is_interrupted() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    let mut part = change(3);
-    part.revision = 9;
-    cluster.model().history = vec![part.clone()];
+    let mut initial_state = change(3);
+    initial_state.revision = 9;
+    cluster.model().history = vec![initial_state.clone()];
     let request = v1::WatchRequest {
         with_state: true,
         ..Default::default()
     };
     let mut watch = client.watch(request, OnCompaction::End);
     assert_eq!(revisions(&mut watch, 3).await, [3]);
-    kill_the_server(&cluster, [0; 3]);
-    part.synced = true;
-    cluster.model().history = vec![part, change(10)];
+    kill_serving_replica(&cluster, [0; 3]);
+    initial_state.synced = true;
+    cluster.model().history = vec![initial_state, change(10)];
     assert_eq!(revisions(&mut watch, 10).await, [0, 3, 10]);
 }
 

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, database, ids, leader_lost, sequences};
 use crate::model::{address, hint, not_leader, overloaded, rejected};
 use crate::replica::Rule;
 
-/// Sends one write, and waits for its response.
+/// Sends one write, and waits for its response (`W::Answer`).
 async fn write<W: DeduplicatedWrite>(writes: &Writes, write: W) -> Result<W::Answer, Error> {
     writes.send(write).await.expect("sent").await
 }
@@ -38,8 +38,9 @@ async fn each_of_many_writes_in_flight_gets_its_own_response() {
     assert_eq!(allocate(&writes, 500).await, (1..=500).collect::<Vec<_>>());
     let database = writes.send(database("books")).await.expect("sent");
     assert_eq!(database.await.expect("created").database_id, 500);
-    let arrived = cluster.model().arrived.last().cloned().expect("arrived");
-    assert_eq!((arrived.sequence, arrived.floor), (501, 501));
+    // `floor` is the client's lowest pending sequence number.
+    let last_id = cluster.model().arrived.last().cloned().expect("arrived");
+    assert_eq!((last_id.sequence, last_id.floor), (501, 501));
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,8 +49,7 @@ async fn writes_in_flight_are_sent_again_to_the_new_leader_and_executed_once() {
     let client = cluster.client();
     let writes = client.writes();
     allocate(&writes, 1).await;
-    // The first is executed but fails, the second is executed and gets no response, and the rest wait behind
-    // it.
+    // Two writes are executed: the first returns Unavailable, and the second hangs and blocks the rest.
     let lost = Status::unavailable("");
     cluster[1].script([Rule::ExecuteThenFail(lost), Rule::ExecuteThenHang]);
     let allocating = tokio::spawn({
@@ -70,7 +70,7 @@ async fn writes_in_flight_are_sent_again_to_the_new_leader_and_executed_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_old_leader_is_left_as_soon_as_a_new_one_is_known() {
+async fn the_client_switches_from_an_unresponsive_leader_once_a_new_leader_is_known() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
@@ -83,7 +83,7 @@ async fn a_silent_old_leader_is_left_as_soon_as_a_new_one_is_known() {
     assert_eq!(
         response.await.expect("a response").first,
         2,
-        "it is executed once"
+        "the write is executed once"
     );
     assert_within(started, Duration::from_millis(15));
 }
@@ -114,10 +114,10 @@ async fn writes_in_a_stream_fail_and_are_retried_individually() {
     assert_eq!(
         allocate(&writes, 3).await,
         [4, 2, 3],
-        "the first was executed last, and the second got its cached result"
+        "the first write was executed last, and the second got its cached result"
     );
 
-    let rejected = write(&writes, database("taken")).await.expect_err("taken");
+    let rejected = write(&writes, database("taken")).await.expect_err("name in use");
     assert_eq!(rejected.reason(), Some(v1::Reason::DatabaseExists));
     let unknown = v1::DropAliasRequest::default();
     let error = write(&writes, unknown).await.expect_err("not in the model");
@@ -142,7 +142,7 @@ async fn an_evicted_client_retries_only_writes_that_were_not_executed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deadlines_hold_for_writes_in_a_stream() {
+async fn deadlines_apply_to_writes_in_a_stream() {
     let cluster = Cluster::three().await;
     let client = cluster.client().with_deadline(Duration::from_secs(1));
     let writes = client.writes();
@@ -171,7 +171,7 @@ async fn a_write_that_was_only_redirected_was_not_executed() {
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script((0..50).map(|_| Rule::Fail(not_leader(None))));
-    let error = write(&writes, ids(1)).await.expect_err("no replica accepts it");
+    let error = write(&writes, ids(1)).await.expect_err("always redirected");
     assert_unavailable(&error, Outcome::NotExecuted);
     assert_eq!(cluster.model().executed.len(), 1);
 }
@@ -190,7 +190,7 @@ async fn sending_waits_when_too_many_writes_are_in_flight() {
     assert_eq!(
         sent.len(),
         1023,
-        "one less than the results that the cluster caches"
+        "the in-flight limit is the size of the cluster's result cache, minus one"
     );
     cluster.network.cut(&address(1));
     let responses = join_all(sent).await;
@@ -228,7 +228,7 @@ async fn an_error_in_opening_the_stream_reaches_all_its_writes() {
     assert_eq!(
         sequences(cluster.model()),
         [1],
-        "under the first number of a new registration"
+        "the write ran with sequence number 1, because the client registered again"
     );
 }
 

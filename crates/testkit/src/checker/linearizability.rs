@@ -209,7 +209,7 @@ struct Search {
     steps_left: usize,
 }
 
-/// Iterates over the indexes of the set bits.
+/// Iterates over the slots whose bits are set.
 fn slots_in(mut bits: u128) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
         let slot = bits.trailing_zeros();
@@ -232,7 +232,7 @@ impl Search {
     /// whether any remain, or `None` if the search runs out of steps.
     fn complete(&mut self, slot: u32) -> Option<bool> {
         let bit = 1 << slot;
-        let mut left = Configurations::default();
+        let mut surviving = Configurations::default();
         let mut seen = Configurations::default();
         let mut open = self.configurations.take();
         while let Some(configuration) = open.pop() {
@@ -240,7 +240,7 @@ impl Search {
             let configuration = self.with_reads(configuration);
             if configuration.done & bit != 0 {
                 let done = configuration.done & !bit;
-                left.add(
+                surviving.add(
                     Configuration {
                         done,
                         ..configuration
@@ -252,7 +252,7 @@ impl Search {
             }
         }
         self.in_flight &= !bit;
-        self.configurations = left;
+        self.configurations = surviving;
         self.retire_used_lost_calls();
         Some(!self.configurations.0.is_empty())
     }
@@ -273,8 +273,8 @@ impl Search {
         })
     }
 
-    /// Returns whether `slot` is a lost call and a lower slot has an identical unused one. Trying one is
-    /// enough.
+    /// Returns whether `slot` is a lost call and a lower slot has an identical, unused lost call. Only the
+    /// lowest of them needs to be tried.
     fn has_earlier_duplicate(&self, slot: u32, done: u128) -> bool {
         let unused = self.lost & !done;
         let mut below = slots_in(unused & ((1 << slot) - 1));
@@ -308,13 +308,14 @@ impl Search {
     }
 }
 
-/// Returns the operations of a record, grouped by key.
+/// Returns the operations of a record, grouped by key (register).
 #[must_use]
 pub fn operations_of(record: &Record) -> BTreeMap<&str, Vec<Operation>> {
     let mut by_key: BTreeMap<&str, Vec<Operation>> = BTreeMap::new();
     let bytes = |value: &String| Bytes::from(value.clone());
     for write in &record.writes {
-        let returned_ns = match write.fate {
+        let outcome = &write.fate;
+        let returned_ns = match outcome {
             WriteOutcome::Acknowledged => Some(write.span.returned_ns),
             WriteOutcome::Unknown(_) => None,
             WriteOutcome::NotExecuted(_) | WriteOutcome::Refused(_) => continue,

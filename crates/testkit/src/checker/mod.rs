@@ -153,7 +153,7 @@ pub fn check(record: &Record, history: &[Change], end: &BTreeMap<String, String>
             violations.push(Violation::HistoryGoesBack { revision, before });
         }
     }
-    let effects = Effects::of(history);
+    let effects = Effects::new(history);
     check_outcomes(record, &effects, &mut violations);
     check_changes_were_requested(record, history, &mut violations);
     check_order(record, &effects, &mut violations);
@@ -163,7 +163,7 @@ pub fn check(record: &Record, history: &[Change], end: &BTreeMap<String, String>
     violations
 }
 
-/// The history, indexed by key and value.
+/// The history of changes, indexed by key and value.
 struct Effects<'a> {
     /// The revisions at which each value was written to each key.
     revisions: BTreeMap<&'a str, BTreeMap<&'a str, Vec<u64>>>,
@@ -172,7 +172,7 @@ struct Effects<'a> {
 }
 
 impl<'a> Effects<'a> {
-    fn of(history: &'a [Change]) -> Self {
+    fn new(history: &'a [Change]) -> Self {
         let mut revisions: BTreeMap<_, BTreeMap<_, Vec<u64>>> = BTreeMap::new();
         let mut values: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for change in history {
@@ -188,7 +188,7 @@ impl<'a> Effects<'a> {
         Self { revisions, values }
     }
 
-    fn of_write(&self, key: &str, value: &str) -> &[u64] {
+    fn revisions_of(&self, key: &str, value: &str) -> &[u64] {
         let revisions = self.revisions.get(key).and_then(|values| values.get(value));
         revisions.map_or(&[], Vec::as_slice)
     }
@@ -203,11 +203,12 @@ impl<'a> Effects<'a> {
 fn check_outcomes(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
     for write in &record.writes {
         let (key, value) = (write.key.clone(), write.value.clone());
-        let revisions = effects.of_write(&key, &value);
+        let revisions = effects.revisions_of(&key, &value);
         if revisions.len() > 1 {
             let (key, value, times) = (key.clone(), value.clone(), revisions.len());
             violations.push(Violation::Doubled { key, value, times });
         }
+        // `fate` is the outcome that the client saw.
         match (&write.fate, revisions.first()) {
             (WriteOutcome::Acknowledged, None) => violations.push(Violation::Lost { key, value }),
             (WriteOutcome::NotExecuted(_), Some(&revision)) => {
@@ -246,7 +247,7 @@ fn check_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
     let mut calls: Vec<(&str, Option<&str>)> = Vec::new();
     let mut points = Vec::new();
     for write in &record.writes {
-        if let Some(revision) = effects.of_write(&write.key, &write.value).first() {
+        if let Some(revision) = effects.revisions_of(&write.key, &write.value).first() {
             calls.push((&write.key, Some(&write.value)));
             points.push(Point {
                 span: write.span,

@@ -25,21 +25,21 @@ pub(super) fn too_early(points: &[Point]) -> Vec<(usize, u64)> {
     let mut by_return: Vec<&Point> = points.iter().filter(|point| point.has_response).collect();
     by_return.sort_by_key(|point| point.span.returned_ns);
     let mut returned = by_return.into_iter().peekable();
-    let mut floor = 0;
+    let mut highest_seen = 0;
     let mut early = Vec::new();
     for index in by_call {
         let point = &points[index];
         while let Some(earlier) = returned.next_if(|earlier| earlier.span.returned_ns < point.span.called_ns)
         {
-            floor = floor.max(earlier.revision);
+            highest_seen = highest_seen.max(earlier.revision);
         }
         let is_early = if point.wrote {
-            point.revision <= floor
+            point.revision <= highest_seen
         } else {
-            point.revision < floor
+            point.revision < highest_seen
         };
         if is_early && !point.stale {
-            early.push((index, floor));
+            early.push((index, highest_seen));
         }
     }
     early

@@ -3,8 +3,7 @@
 use super::*;
 use crate::record::{RecordedRead, RecordedWrite, Span};
 
-/// A write of `value` to `key` during `span`.
-fn wrote(key: &str, value: &str, span: (u64, u64), fate: WriteOutcome) -> RecordedWrite {
+fn wrote(key: &str, value: &str, span: (u64, u64), outcome: WriteOutcome) -> RecordedWrite {
     let span = Span {
         called_ns: span.0,
         returned_ns: span.1,
@@ -13,7 +12,7 @@ fn wrote(key: &str, value: &str, span: (u64, u64), fate: WriteOutcome) -> Record
         key: key.to_owned(),
         value: value.to_owned(),
         span,
-        fate,
+        fate: outcome,
     }
 }
 
@@ -46,8 +45,8 @@ struct Scenario {
 }
 
 fn good() -> Scenario {
-    let unknown = WriteOutcome::Unknown("the deadline".to_owned());
-    let not_executed = WriteOutcome::NotExecuted("the deadline".to_owned());
+    let unknown = WriteOutcome::Unknown("timed out".to_owned());
+    let not_executed = WriteOutcome::NotExecuted("timed out".to_owned());
     let record = Record {
         writes: vec![
             wrote("x", "x1", (10, 20), WriteOutcome::Acknowledged),
@@ -103,7 +102,7 @@ fn every_broken_history_is_caught() {
     type Break = fn(&mut Scenario);
     let cases: &[(&str, Break, &[&str])] = &[
         (
-            "an acknowledged write is lost, from the history and the end",
+            "an acknowledged write is missing from the history and the final state",
             |scenario| {
                 let write = wrote("z", "z1", (200, 210), WriteOutcome::Acknowledged);
                 scenario.record.writes.push(write);
@@ -151,7 +150,7 @@ fn every_broken_history_is_caught() {
             &["a stale read of x: it returned revision 12, although revision 13 was known"],
         ),
         (
-            "a read shows less than an earlier read of another client",
+            "a read returns an older revision than an earlier read of another client",
             |scenario| scenario.record.reads.push(read("x", Some("x2"), 13, (93, 94))),
             &["a stale read of x: it returned revision 13, although revision 14 was known"],
         ),
@@ -161,7 +160,7 @@ fn every_broken_history_is_caught() {
             &["a read of x at revision 13 returned Some(\"x1\"); the history has Some(\"x2\")"],
         ),
         (
-            "a read shows a write that is not there",
+            "a read shows a write that never took effect",
             |scenario| scenario.record.reads.push(read("y", Some("y2"), 14, (96, 97))),
             &["a read of y at revision 14 returned Some(\"y2\"); the history has Some(\"y1\")"],
         ),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use etcd_client::{Client, Error};
 use tokio::time::{sleep, timeout};
 
-/// The delay before reconnecting.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// The client abandons a connection that does not respond within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

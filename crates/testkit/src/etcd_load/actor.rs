@@ -25,7 +25,6 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of calls after which the revisions from before the workload are compacted.
 const CALLS_BEFORE_COMPACTION: usize = 100;
 
-/// One client task of the workload.
 pub(super) struct Actor {
     pub(super) connection: Connection,
     pub(super) generator: RequestGenerator,
@@ -33,7 +32,6 @@ pub(super) struct Actor {
     pub(super) pause: Duration,
     /// The revision to compact to, if this client compacts.
     pub(super) compact: Option<i64>,
-    /// Counts successful calls.
     pub(super) succeeded: Arc<AtomicU64>,
 }
 
@@ -57,9 +55,10 @@ impl Actor {
             }
             iteration += 1;
             let call = call(client, self.generator.next(), self.began).await;
-            match &call.told {
+            let outcome = &call.told;
+            match outcome {
                 CallOutcome::Answered(response) => {
-                    self.generator.learn(response);
+                    self.generator.observe(response);
                     self.succeeded.fetch_add(1, Ordering::Relaxed);
                 }
                 CallOutcome::NotExecuted(_) | CallOutcome::Unknown(_) | CallOutcome::Refused(_) => {

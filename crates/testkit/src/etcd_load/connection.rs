@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 /// A live replica accepts a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay before trying the next replica.
+/// The delay before dialling the next replica.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The replicas' addresses, and the network that reaches them.

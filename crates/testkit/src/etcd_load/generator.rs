@@ -1,8 +1,8 @@
 //! Generates a client's requests from a random seed and the responses it has seen.
 //!
-//! Every request is valid, and every written value is unique. A request on a register key touches no other
-//! key, so that [`crate::checker::linearizability`] can check it. Shared keys are also used in ranges and
-//! multi-key transactions. This module does no I/O.
+//! Every request is valid, and every written value is unique. A request on a single-key register touches no
+//! other key, so that [`crate::checker::linearizability`] can check it. Range keys are also used in ranges
+//! and multi-key transactions. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -22,52 +22,51 @@ use crate::record::keys::header;
 /// The number of keys that are accessed one at a time.
 pub(super) const REGISTERS: usize = 8;
 /// The number of keys that are accessed together.
-const SHARED: usize = 12;
+const RANGE_KEYS: usize = 12;
 
 /// The request generator of one client.
 #[derive(Debug)]
 pub(super) struct RequestGenerator {
     prefix: String,
-    number: usize,
+    client_number: usize,
     written: usize,
     rng: StdRng,
     /// The last observed state of each key.
     seen: BTreeMap<Bytes, KeyValue>,
-    oldest: i64,
-    newest: i64,
+    oldest_revision: i64,
+    newest_revision: i64,
 }
 
-/// Returns the key of a register.
 pub(super) fn register(prefix: &str, number: usize) -> Bytes {
     format!("{prefix}/r{number}").into()
 }
 
-fn shared(prefix: &str, number: usize) -> Bytes {
+fn range_key(prefix: &str, number: usize) -> Bytes {
     format!("{prefix}/s{number:02}").into()
 }
 
 impl RequestGenerator {
-    /// Creates the generator for client `number`. `oldest` is the first revision that may be read.
-    pub(super) fn new(prefix: &str, number: usize, seed: u64, oldest: i64) -> Self {
+    /// Creates the generator for client `number`, which reads no revision before `oldest_revision`.
+    pub(super) fn new(prefix: &str, number: usize, seed: u64, oldest_revision: i64) -> Self {
         Self {
             prefix: prefix.to_owned(),
-            number,
+            client_number: number,
             written: 0,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(number as u64)),
             seen: BTreeMap::new(),
-            oldest,
-            newest: 0,
+            oldest_revision,
+            newest_revision: 0,
         }
     }
 
     pub(super) fn next(&mut self) -> Request {
         let register = register(&self.prefix, self.rng.random_range(0..REGISTERS));
-        let one = self.rng.random_range(0..SHARED);
+        let key_index = self.rng.random_range(0..RANGE_KEYS);
         let range = (
-            shared(&self.prefix, one),
-            shared(&self.prefix, one + self.rng.random_range(1..5)),
+            range_key(&self.prefix, key_index),
+            range_key(&self.prefix, key_index + self.rng.random_range(1..5)),
         );
-        let all = (shared(&self.prefix, 0), shared(&self.prefix, SHARED));
+        let all = (range_key(&self.prefix, 0), range_key(&self.prefix, RANGE_KEYS));
         match self.rng.random_range(0..100) {
             0..25 => read((register, Bytes::new())),
             25..40 => self.put(register),
@@ -77,7 +76,7 @@ impl RequestGenerator {
                 txn(vec![compare], vec![put], vec![get])
             }
             55..60 => self.delete((register, Bytes::new())),
-            60..75 => self.transaction(one),
+            60..75 => self.transaction(key_index),
             75..80 => self.put(range.0),
             80..83 => self.delete(range),
             83..90 => read(all),
@@ -96,26 +95,25 @@ impl RequestGenerator {
             _ => Request::RequestRange(RangeRequest {
                 key: all.0,
                 range_end: all.1,
-                revision: self.past(),
+                revision: self.random_past_revision(),
                 ..Default::default()
             }),
         }
     }
 
-    /// Returns a random existing revision, or 0 (the current one) if none of the workload's has been seen
-    /// yet.
-    fn past(&mut self) -> i64 {
-        if self.newest >= self.oldest {
-            self.rng.random_range(self.oldest..=self.newest)
+    /// Returns a random existing revision, or 0 (the latest) if no revision from this workload was seen.
+    fn random_past_revision(&mut self) -> i64 {
+        if self.newest_revision >= self.oldest_revision {
+            self.rng.random_range(self.oldest_revision..=self.newest_revision)
         } else {
             0
         }
     }
 
     /// Records the keys and the revision in a response.
-    pub(super) fn learn(&mut self, response: &Response) {
+    pub(super) fn observe(&mut self, response: &Response) {
         if let Some(header) = header(response) {
-            self.newest = self.newest.max(header.revision);
+            self.newest_revision = self.newest_revision.max(header.revision);
         }
         match response {
             Response::ResponseRange(inner) => {
@@ -124,7 +122,7 @@ impl RequestGenerator {
             }
             Response::ResponseTxn(inner) => {
                 let responses = inner.responses.iter().filter_map(|op| op.response.as_ref());
-                responses.for_each(|inner| self.learn(inner));
+                responses.for_each(|inner| self.observe(inner));
             }
             Response::ResponsePut(_) | Response::ResponseDeleteRange(_) => {}
         }
@@ -134,7 +132,7 @@ impl RequestGenerator {
         self.written += 1;
         Request::RequestPut(PutRequest {
             key,
-            value: format!("{}:{}", self.number, self.written).into(),
+            value: format!("{}:{}", self.client_number, self.written).into(),
             prev_kv: self.rng.random_range(0..2) == 0,
             ..Default::default()
         })
@@ -151,7 +149,7 @@ impl RequestGenerator {
     /// Returns a comparison that holds if `key` is as last seen, or is absent if it was never seen.
     fn unchanged(&self, key: &Bytes, by_value: bool) -> Compare {
         let seen = self.seen.get(key);
-        let (target, given) = match seen {
+        let (target, operand) = match seen {
             None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
             Some(kv) if by_value => (CompareTarget::Value, TargetUnion::Value(kv.value.clone())),
             Some(kv) => (CompareTarget::Mod, TargetUnion::ModRevision(kv.mod_revision)),
@@ -159,19 +157,19 @@ impl RequestGenerator {
         Compare {
             target: target.into(),
             key: key.clone(),
-            target_union: Some(given),
+            target_union: Some(operand),
             ..Default::default()
         }
     }
 
     /// Writes two keys if the first is unchanged. The failure branch randomly puts and deletes, deletes, or
     /// only reads.
-    fn transaction(&mut self, one: usize) -> Request {
+    fn transaction(&mut self, key_index: usize) -> Request {
         let (key, other) = (
-            shared(&self.prefix, one),
-            shared(&self.prefix, (one + 1) % SHARED),
+            range_key(&self.prefix, key_index),
+            range_key(&self.prefix, (key_index + 1) % RANGE_KEYS),
         );
-        let all = || (shared(&self.prefix, 0), shared(&self.prefix, SHARED));
+        let all = || (range_key(&self.prefix, 0), range_key(&self.prefix, RANGE_KEYS));
         let (before, after) = (read(all()), read(all()));
         let compare = self.unchanged(&key, false);
         let success = vec![

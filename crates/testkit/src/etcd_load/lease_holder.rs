@@ -21,7 +21,6 @@ use tonic::{Code, Response, Status};
 
 use super::connection::Connection;
 
-/// The timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// One in this many checks sends a keepalive instead of reading the key.
 const RENEW_ONE_IN: u32 = 16;

@@ -1,7 +1,7 @@
 //! A watcher that resumes on another replica after each failure, until it has received every event.
 //!
 //! It resumes exactly after the last revision that it received completely. It requests progress several times
-//! a second, and leaves a replica that is silent for a few seconds.
+//! a second, and switches away from a replica that is silent for a few seconds.
 
 use std::time::Duration;
 
@@ -16,12 +16,10 @@ use tonic::Streaming;
 use super::connection::Connection;
 use crate::record::keys::RecordedWatch;
 
-/// The interval between progress requests.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
 /// The watcher switches replicas after this many progress requests without any response.
 const UNANSWERED_MAX: u32 = 10;
 
-/// One watcher task of the workload.
 pub(super) struct Watcher {
     connection: Connection,
     request: WatchCreateRequest,

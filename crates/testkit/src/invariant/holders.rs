@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// A session and its epoch.
+/// A session id and its epoch, which identify a holder.
 pub type Fence = (u64, u64);
 
 /// A worker's status for one assignment, according to a cluster state.
@@ -61,7 +61,7 @@ impl<W: Ord + Clone + Debug> Holders<W> {
         }
     }
 
-    /// Records that a worker holds nothing any more: its process has ended, or it knows that its session has.
+    /// Records that a worker holds nothing any more: its process has ended, or it knows that it is fenced.
     pub fn gone(&mut self, session: Fence) {
         for holders in self.held.values_mut() {
             holders.remove(&session);
@@ -101,11 +101,11 @@ mod tests {
         type Scenario = fn(&mut Holders<u8>);
         let cases: [(&str, Scenario, [HolderStatus; 2], bool); 7] = [
             ("released in time", |h| h.leave(&7, A), [Idle, Holds], true),
-            ("the first has exited", |h| h.gone(A), [Idle, Holds], true),
+            ("the first holder exited", |h| h.gone(A), [Idle, Holds], true),
             ("the first session has ended", |_| {}, [Absent, Holds], true),
             ("the state predates the session", |_| {}, [Holds, Absent], true),
             ("the state predates the move", |_| {}, [Holds, Idle], true),
-            ("both are live", |_| {}, [Idle, Holds], false),
+            ("both sessions live", |_| {}, [Idle, Holds], false),
             ("both are live and assigned", |_| {}, [Holds, Holds], false),
         ];
         for (name, scenario, [former, later], want) in cases {

@@ -33,14 +33,14 @@ pub struct LogSummary {
 #[deprecated(since = "0.3.0", note = "renamed to `LogSummary`")]
 pub type LogSeen = LogSummary;
 
-/// An entry's content digest, and its predecessor if a log still contained that.
+/// An entry's content digest, and its predecessor unless the predecessor had been purged.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     digest: u64,
     before: Option<Position>,
 }
 
-/// The checker, with everything it has observed of all replicas' logs.
+/// The log checker, with everything it has observed of all replicas' logs.
 #[derive(Debug, Clone, Default)]
 pub struct Logs {
     entries: BTreeMap<Position, Entry>,
@@ -82,7 +82,7 @@ impl Logs {
             });
             violations.extend(lacks.map(|(position, term)| {
                 let (leader, leader_term) = (log.node, log.term);
-                format!("node {leader} leads in term {leader_term} without {position}, which was committed by term {term}")
+                format!("node {leader} leads in term {leader_term} without {position}, which was committed in or before term {term}")
             }));
         }
         violations
@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the position for this term and index. In these tests, node `n` leads term `n`.
+    /// Returns the position for this term and index. The position's leader id is simply its term.
     fn at(term: u64, index: u64) -> Position {
         Position {
             term: Term(term),
@@ -171,7 +171,7 @@ mod tests {
     fn violations_of_raft_log_properties_are_reported() {
         let cases: &[(&str, &[Seen], Option<&str>)] = &[
             (
-                "one follows the other",
+                "a follower replicates the leader's log",
                 &[
                     (1, 1, true, 1, &[(1, 7), (1, 8)]),
                     (2, 1, false, 0, &[(1, 7)]),
@@ -189,7 +189,7 @@ mod tests {
                 None,
             ),
             (
-                "an old leader has not heard yet that a later one committed something else",
+                "an old leader does not know yet that a newer leader committed a different entry",
                 &[
                     (2, 3, true, 3, &[(1, 7), (1, 8), (3, 9)]),
                     (1, 2, true, 1, &[(1, 7), (2, 6)]),
@@ -221,7 +221,7 @@ mod tests {
                 Some("committed 2-2-1, after"),
             ),
             (
-                "the conflicting entry is committed by a later one",
+                "a conflicting entry is committed indirectly, by committing a later index",
                 &[
                     (1, 1, true, 2, &[(1, 7), (1, 8)]),
                     (2, 2, false, 3, &[(1, 7), (2, 9), (2, 9)]),

@@ -113,23 +113,23 @@ mod tests {
         assert_eq!(rows.count(), 3);
         let cases: [(&str, &[(u64, u64)], &str); 9] = [
             ("as reported", &[(1, 10), (2, 20), (3, 30)], ""),
-            ("an unknown outcome", &[(1, 10), (2, 20), (3, 30), (4, 40)], ""),
+            ("unconfirmed report", &[(1, 10), (2, 20), (3, 30), (4, 40)], ""),
             ("compacted", &[(20, 30), (3, 30)], ""),
             ("compacted twice", &[(21, 60)], ""),
             ("lost", &[(1, 10), (2, 20)], "binlog 3 was accepted, and is lost"),
-            ("twice", &[(1, 10), (21, 60)], "binlog 1 counts more than once"),
+            ("doubled", &[(1, 10), (21, 60)], "binlog 1 counts more than once"),
             (
-                "other rows",
+                "a wrong row count",
                 &[(20, 31), (3, 30)],
                 "binlog 20 has 31 rows; 30 were reported",
             ),
             (
-                "forged",
+                "a report under a stale epoch",
                 &[(21, 60), (9, 0)],
                 "binlog 9 was accepted under an old epoch",
             ),
             (
-                "out of nowhere",
+                "an unreported binlog",
                 &[(21, 60), (8, 0)],
                 "binlog 8 exists but was never reported",
             ),

@@ -42,9 +42,9 @@ mod tests {
         // The floor when each request was sent, and its response.
         let cases = [
             ("increasing", vec![(0, 5..7), (7, 7..8), (8, 20..21)], true),
-            ("two in flight at once", vec![(0, 7..9), (0, 5..7)], true),
-            ("going back", vec![(0, 7..9), (9, 5..7)], false),
-            ("twice, in flight at once", vec![(0, 5..7), (0, 6..8)], false),
+            ("concurrent requests", vec![(0, 7..9), (0, 5..7)], true),
+            ("a later request goes back", vec![(0, 7..9), (9, 5..7)], false),
+            ("overlapping responses", vec![(0, 5..7), (0, 6..8)], false),
         ];
         for (name, responses, want) in cases {
             let mut checker = IncreasingTimestamps::default();

@@ -35,15 +35,15 @@ mod tests {
     #[test]
     fn overlapping_allocations_are_rejected() {
         let cases = [
-            ("nothing", vec![], true),
+            ("no ranges", vec![], true),
             ("disjoint", vec![1..3, 5..6], true),
             ("adjacent, in any order", vec![3..5, 1..3, 5..6], true),
-            ("an empty span", vec![1..3, 2..2], true),
-            ("the same", vec![1..3, 1..3], false),
-            ("the last one again", vec![1..3, 2..4], false),
-            ("the first one again", vec![2..4, 1..3], false),
-            ("enclosing", vec![2..3, 1..9], false),
-            ("within joined spans", vec![1..3, 3..5, 2..4], false),
+            ("an empty range", vec![1..3, 2..2], true),
+            ("identical ranges", vec![1..3, 1..3], false),
+            ("overlap at the last id", vec![1..3, 2..4], false),
+            ("overlap at the first id", vec![2..4, 1..3], false),
+            ("an enclosing range", vec![2..3, 1..9], false),
+            ("inside two merged ranges", vec![1..3, 3..5, 2..4], false),
         ];
         for (name, spans, want) in cases {
             let mut ids = UniqueIds::default();

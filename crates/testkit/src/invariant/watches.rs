@@ -83,15 +83,15 @@ mod tests {
     #[test]
     fn messages_with_gaps_or_duplicates_are_reported() {
         let cases = [
-            ("everything", 0, 3, vec![(1, 'a'), (2, 'b'), (2, 'c')], true),
+            ("all events", 0, 3, vec![(1, 'a'), (2, 'b'), (2, 'c')], true),
             ("from the middle", 1, 2, vec![(2, 'b'), (2, 'c')], true),
-            ("nothing new", 2, 3, vec![], true),
-            ("nothing at all", 3, 3, vec![], true),
-            ("the future", 2, 9, vec![(5, 'x')], true),
-            ("a gap", 0, 3, vec![(2, 'b'), (2, 'c')], false),
+            ("a revision without events", 2, 3, vec![], true),
+            ("an empty revision range", 3, 3, vec![], true),
+            ("beyond the known history", 2, 9, vec![(5, 'x')], true),
+            ("a missing event", 0, 3, vec![(2, 'b'), (2, 'c')], false),
             ("half a revision", 1, 2, vec![(2, 'b')], false),
-            ("twice", 1, 3, vec![(1, 'a'), (2, 'b'), (2, 'c')], false),
-            ("in another order", 1, 2, vec![(2, 'c'), (2, 'b')], false),
+            ("a duplicate", 1, 3, vec![(1, 'a'), (2, 'b'), (2, 'c')], false),
+            ("reordered events", 1, 2, vec![(2, 'c'), (2, 'b')], false),
         ];
         for (name, after, upto, events, want) in cases {
             let mut checker = WatchChecker::default();

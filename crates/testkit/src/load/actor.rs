@@ -23,7 +23,6 @@ pub(super) enum ActorKind {
     Reader,
 }
 
-/// One task of the workload.
 pub(super) struct Actor {
     pub(super) kind: ActorKind,
     pub(super) number: usize,
@@ -34,11 +33,9 @@ pub(super) struct Actor {
     pub(super) client: Client,
     pub(super) start: Instant,
     pub(super) pause: Duration,
-    /// Counts successful calls.
     pub(super) succeeded: Arc<AtomicU64>,
 }
 
-/// The calls that one actor recorded.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     pub(super) writes: Vec<RecordedWrite>,
@@ -124,8 +121,7 @@ impl Actor {
 
     async fn take_ids(&self, iteration: usize, calls: &mut Calls) {
         let ids = self.client.ids();
-        // Ids come either from a log entry of their own or from the leader's memory. Both kinds must be
-        // unique.
+        // `allocate` writes a log entry; `take` is served from the leader's memory. All ids must be unique.
         let taken = match iteration % 16 {
             3 => ids.allocate(IDS).await,
             _ => ids.take(IDS).await,

@@ -4,12 +4,10 @@ use std::process::{Command, Stdio};
 
 use crate::error::KitError;
 
-/// Runs a command to completion.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<(), KitError> {
     output(program, arguments).map(drop)
 }
 
-/// Runs iproute2's `ip`.
 pub(super) fn ip(arguments: &[&str]) -> Result<(), KitError> {
     run("ip", arguments)
 }

@@ -26,7 +26,7 @@ pub(super) fn formed_cluster(topologies: &[Option<v1::Topology>]) -> Option<Form
         })
     };
     let is_leader =
-        |topology: &Option<v1::Topology>| topology.as_ref().is_some_and(|one| one.node_id == leader);
+        |topology: &Option<v1::Topology>| topology.as_ref().is_some_and(|it| it.node_id == leader);
     topologies.iter().all(agrees).then_some(())?;
     Some(FormedCluster {
         cluster_id: first.cluster_id.clone(),
@@ -63,14 +63,14 @@ mod tests {
                 vec![topology(7, 8, &two), topology(8, 8, &two)],
                 Some(1),
             ),
-            ("one does not respond", vec![topology(7, 7, &two), None], None),
+            ("a replica is down", vec![topology(7, 7, &two), None], None),
             (
                 "two leaders",
                 vec![topology(7, 7, &two), topology(8, 8, &two)],
                 None,
             ),
             (
-                "one is a learner",
+                "a replica is a learner",
                 vec![topology(7, 7, &[true, false]), topology(8, 7, &[true, false])],
                 None,
             ),
@@ -80,7 +80,7 @@ mod tests {
                 None,
             ),
             (
-                "the leader is none of them",
+                "the leader is not among the replicas",
                 vec![topology(7, 9, &two), topology(8, 9, &two)],
                 None,
             ),

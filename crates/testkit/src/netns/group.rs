@@ -25,10 +25,9 @@ use crate::process::{Process, ProcessState};
 pub const CLIENT_PORT: u16 = 2379;
 /// Port of the peer protocol.
 pub const PEER_PORT: u16 = 2380;
-/// Port of the liveness links.
+/// Port of the connections by which replicas detect a peer's crash.
 pub const LIVENESS_PORT: u16 = 2382;
 
-/// The timeout of one status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A shell script that mounts its first argument as `/etc/hosts` and runs the remaining arguments.
 const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec env \"$@\"";
@@ -181,7 +180,7 @@ impl Group {
         self.processes.iter().try_for_each(Process::start)
     }
 
-    /// Changes a host's address and the entry of its replica's name, as when a pod is rescheduled. Kill the
+    /// Changes a host's address and its line in the hosts file, as when a pod is rescheduled. Kill the
     /// replica first, or its connections will hang.
     pub fn move_to(&self, host: usize, address: Ipv4Addr) -> Result<(), KitError> {
         let old = std::mem::replace(&mut self.addresses()[host], address);
@@ -306,7 +305,7 @@ impl Group {
     pub async fn ready(&self, hosts: &[usize], timeout: Duration) -> Result<Leader, KitError> {
         let seeds: Vec<String> = hosts.iter().map(|host| self.seed(*host)).collect();
         let client = Client::builder(seeds).deadline(timeout).connect()?;
-        let one = client.with_deadline(Duration::from_secs(1));
+        let probe = client.with_deadline(Duration::from_secs(1));
         let mut last = String::new();
         let agreed = async {
             loop {
@@ -316,7 +315,7 @@ impl Group {
                     .iter()
                     .filter(|host| self.processes[**host].state() == ProcessState::Running)
                 {
-                    match one.cluster().status(self.node(*host)).await {
+                    match probe.cluster().status(self.node(*host)).await {
                         Ok(status) => {
                             let leader = status.topology.and_then(|topology| topology.leader);
                             last += &format!("{} reports {leader:?}; ", status.name);
@@ -330,7 +329,7 @@ impl Group {
                 }
                 if let Some(Some(first)) = leaders.first()
                     && leaders.iter().all(|leader| leader.as_ref() == Some(first))
-                    && let Ok(leader) = one.ready().await
+                    && let Ok(leader) = probe.ready().await
                     && leader.node == NodeId(first.node_id)
                 {
                     return leader;

@@ -45,7 +45,7 @@ impl Network {
         cleanup::remove_stale();
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("{}{}-{number}", cleanup::PREFIX, std::process::id());
-        // Created first, so that dropping it cleans up if a later step fails.
+        // Build the value first, so that dropping it cleans up if a later step fails.
         let network = Self {
             prefix,
             hosts,
@@ -101,7 +101,6 @@ impl Network {
         Ok(())
     }
 
-    /// Changes a host's address.
     pub(crate) fn readdress(&self, location: Location, old: Ipv4Addr, new: Ipv4Addr) -> Result<(), KitError> {
         let name = self.namespace(location);
         ip(&["-n", &name, "addr", "del", &format!("{old}/24"), "dev", "eth0"])?;
@@ -130,7 +129,7 @@ impl Network {
     /// beyond that.
     pub fn limit_bandwidth(&self, host: usize, kbit_per_s: u32) -> Result<(), KitError> {
         let rate = format!("{kbit_per_s}kbit");
-        // Recorded first, so that `heal` also undoes a partly applied limit.
+        // Record the host first, so that `heal` also undoes a partly applied limit.
         self.limited_hosts().push(host);
         for (location, device) in self.ends(host) {
             let name = self.namespace(location);

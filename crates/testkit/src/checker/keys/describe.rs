@@ -26,7 +26,7 @@ pub(super) fn key_value(kv: &KeyValue) -> String {
     )
 }
 
-fn all(kvs: &[KeyValue]) -> String {
+fn list(kvs: &[KeyValue]) -> String {
     let each: Vec<String> = kvs.iter().map(key_value).collect();
     format!("[{}]", each.join(", "))
 }
@@ -48,7 +48,7 @@ pub(super) fn request(sent: &Request) -> String {
                     .collect();
                 ops.join(", ")
             };
-            let compares: Vec<String> = sent.compare.iter().map(|one| text(&one.key)).collect();
+            let compares: Vec<String> = sent.compare.iter().map(|cmp| text(&cmp.key)).collect();
             format!(
                 "txn on {} ({}; else {})",
                 compares.join(", "),
@@ -61,10 +61,10 @@ pub(super) fn request(sent: &Request) -> String {
 
 pub(super) fn response(received: &Response) -> String {
     match received {
-        Response::ResponseRange(received) => format!("{} of {}", all(&received.kvs), received.count),
+        Response::ResponseRange(received) => format!("{} of {}", list(&received.kvs), received.count),
         Response::ResponsePut(received) => received.prev_kv.as_ref().map_or("done".to_owned(), key_value),
         Response::ResponseDeleteRange(received) => {
-            format!("{} deleted {}", received.deleted, all(&received.prev_kvs))
+            format!("{} deleted {}", received.deleted, list(&received.prev_kvs))
         }
         Response::ResponseTxn(received) => {
             let each: Vec<String> = received

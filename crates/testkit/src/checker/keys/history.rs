@@ -24,13 +24,13 @@ pub(super) fn covers(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
     }
 }
 
-/// Returns the key-value pair that an event leaves, or `None` for a deletion.
+/// Returns the key-value pair after an event, or `None` for a deletion.
 pub(super) fn kv_after(event: &Event) -> Option<&KeyValue> {
     event.kv.as_ref().filter(|_| event.r#type() == EventType::Put)
 }
 
 impl<'a> History<'a> {
-    pub(super) fn of(events: &'a [Event]) -> Self {
+    pub(super) fn new(events: &'a [Event]) -> Self {
         let mut by_revision: BTreeMap<i64, Vec<&KeyValue>> = BTreeMap::new();
         let mut by_key: BTreeMap<&[u8], Vec<&Event>> = BTreeMap::new();
         for event in events {
@@ -75,7 +75,6 @@ impl<'a> History<'a> {
     }
 }
 
-/// Returns an event's revision.
 pub(super) fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }

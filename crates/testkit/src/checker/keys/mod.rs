@@ -48,7 +48,7 @@ pub enum KeysViolation {
     /// A response does not follow from the state at its revision.
     #[error("at revision {revision}, `{request}` returned `{told}`; expected `{want}`")]
     WrongAnswer {
-        /// The response's revision.
+        /// The revision in the response.
         revision: i64,
         /// The request.
         request: String,
@@ -139,7 +139,7 @@ pub enum KeysViolation {
 /// Checks a whole record, and returns the violations.
 #[must_use]
 pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
-    let history = History::of(&record.history);
+    let history = History::new(&record.history);
     let mut checker = Checker {
         history: &history,
         explained: BTreeSet::new(),
@@ -166,6 +166,7 @@ pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
             .push(KeysViolation::Doubled { value, revisions });
     }
     for call in &record.calls {
+        // `told` is the outcome that the client saw.
         match &call.told {
             CallOutcome::Answered(response) => checker.check_response(call, response),
             CallOutcome::NotExecuted(why) | CallOutcome::Unknown(why) | CallOutcome::Refused(why) => {
@@ -223,7 +224,7 @@ impl<'a> Checker<'a> {
     /// Checks that the history has exactly the changes that a write should have made.
     fn check_effect(&mut self, call: &Call, revision: i64, made: &[&KeyValue], execution: &Execution<'_>) {
         let request = || describe::request(&call.request);
-        if !is_same(self.history, revision, execution) {
+        if !is_explained(self.history, revision, execution) {
             let want = execution
                 .written()
                 .iter()
@@ -299,7 +300,7 @@ impl<'a> Checker<'a> {
             let could_explain = |call: &&Call| {
                 let mut execution = Execution::new(self.history, revision - 1, *revision);
                 execution.execute(&call.request);
-                is_same(self.history, *revision, &execution)
+                is_explained(self.history, *revision, &execution)
             };
             match self.lost.iter().position(could_explain) {
                 Some(index) => {
@@ -326,7 +327,7 @@ impl<'a> Checker<'a> {
 }
 
 /// Returns whether the history's changes at `revision` are exactly those of `execution`.
-fn is_same(history: &History<'_>, revision: i64, execution: &Execution<'_>) -> bool {
+fn is_explained(history: &History<'_>, revision: i64, execution: &Execution<'_>) -> bool {
     let made = history.revisions().get(&revision).map_or(0, Vec::len);
     let is_in_history = |(key, kv): (&Bytes, &Option<KeyValue>)| {
         let event = history.event(key, revision);
@@ -350,7 +351,6 @@ fn changes(history: &History<'_>, made: &[&KeyValue]) -> Vec<String> {
     each.collect()
 }
 
-/// Returns a copy of a response without its headers.
 fn without_headers(response: &Response) -> Response {
     let mut copy = response.clone();
     match &mut copy {
@@ -388,7 +388,7 @@ fn values_of<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
         Request::RequestTxn(request) => {
             let ops = request.success.iter().chain(&request.failure);
             ops.filter_map(|op| op.request.as_ref())
-                .for_each(|one| values_of(one, values));
+                .for_each(|op| values_of(op, values));
         }
         Request::RequestRange(_) | Request::RequestDeleteRange(_) => {}
     }
@@ -404,7 +404,7 @@ pub fn operations_of(calls: &[Call], key: &[u8]) -> Vec<Operation> {
             CallOutcome::Answered(response) => {
                 (action_of(&call.request, response)?, Some(call.span.returned_ns))
             }
-            CallOutcome::Unknown(_) => (lost_action_of(&call.request)?, None),
+            CallOutcome::Unknown(_) => (assumed_action_of(&call.request)?, None),
             CallOutcome::NotExecuted(_) | CallOutcome::Refused(_) => return None,
         };
         Some(Operation {
@@ -445,7 +445,7 @@ fn action_of(request: &Request, response: &Response) -> Option<Action> {
             })
         }
         (Request::RequestTxn(sent), Response::ResponseTxn(received)) if received.succeeded => {
-            lost_action_of(&Request::RequestTxn(sent.clone()))
+            assumed_action_of(&Request::RequestTxn(sent.clone()))
         }
         (Request::RequestTxn(sent), Response::ResponseTxn(received)) => {
             let read = sent.failure.first()?.request.as_ref()?;
@@ -456,7 +456,7 @@ fn action_of(request: &Request, response: &Response) -> Option<Action> {
 }
 
 /// Returns a call's action, assuming that it took effect.
-fn lost_action_of(request: &Request) -> Option<Action> {
+fn assumed_action_of(request: &Request) -> Option<Action> {
     use quorate_api::etcdserverpb::compare::TargetUnion;
     match request {
         Request::RequestRange(_) => None,

@@ -40,7 +40,6 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Returns the request's changes.
     pub(super) fn written(&self) -> &BTreeMap<Bytes, Option<KeyValue>> {
         &self.written
     }

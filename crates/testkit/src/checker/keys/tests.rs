@@ -18,6 +18,7 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
+/// A put. A value that ends with `!` also requests the previous value.
 fn put(key: &str, value: &str) -> Request {
     Request::RequestPut(PutRequest {
         key: bytes(key),
@@ -73,7 +74,7 @@ struct Scenario {
 
 impl Scenario {
     fn call(&mut self, request: Request) -> &mut Self {
-        let history = History::of(&self.record.history);
+        let history = History::new(&self.record.history);
         let mut execution = Execution::new(&history, self.revision, self.revision + 1);
         let mut response = execution.execute(&request);
         let events: Vec<Event> = execution
@@ -137,7 +138,7 @@ impl Scenario {
             if !watch::wants(&watched, event) {
                 continue;
             }
-            let last = watched.responses.last_mut().expect("it was created");
+            let last = watched.responses.last_mut().expect("the first response exists");
             if last.events.first().map(revision_of) == Some(revision_of(event)) {
                 last.events.push(event.clone())
             } else {
@@ -164,7 +165,7 @@ fn progress(revision: i64) -> WatchResponse {
     }
 }
 
-/// Revisions: a=1 (1), b=2! (2), a=3 and c=4 (3), a deleted (4), a=5 (5), b and c deleted (6), d=6 (7).
+/// Changes (revision): a=1 (1), b=2! (2), a=3 and c=4 (3), a deleted (4), a=5 (5), b, c deleted (6), d=6 (7).
 fn good() -> Scenario {
     let mut scenario = Scenario::default();
     scenario
@@ -221,7 +222,7 @@ fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
     scenario.record.watches.clear();
     scenario.record_call(put("a", "never"), lost());
     scenario.record_call(delete("q", ""), lost());
-    // These calls were executed.
+    // These calls are executed, but their outcome (`told`) is then recorded as unknown.
     for request in [
         put("a", "7"),
         delete("d", ""),
@@ -229,13 +230,12 @@ fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
         txn("a", "7", vec![put("a", "x")], vec![delete("b", "")]),
     ] {
         scenario.call(request);
-        scenario.record.calls.last_mut().expect("it was called").told = lost();
+        scenario.record.calls.last_mut().expect("a call exists").told = lost();
     }
     assert_eq!(violations(&scenario.record), Vec::<String>::new());
     assert_eq!(scenario.revision, 11);
 }
 
-/// Returns the response of the call at index `call`.
 fn response(record: &mut KeysRecord, call: usize) -> &mut Response {
     match &mut record.calls[call].told {
         CallOutcome::Answered(response) => response,
@@ -284,7 +284,7 @@ fn each_injected_fault_is_reported() {
             &["at revision 3, `txn on a (put a=x; else get a)` returned"],
         ),
         (
-            "half of a transaction",
+            "only half of a transaction is applied",
             |record| {
                 record.watches.clear();
                 record
@@ -322,10 +322,10 @@ fn each_injected_fault_is_reported() {
         (
             "a valid request is rejected",
             |record| {
-                let told = CallOutcome::Refused("it exists".to_owned());
+                let outcome = CallOutcome::Refused("it exists".to_owned());
                 record.calls.push(Call {
                     request: put("a", "y"),
-                    told,
+                    told: outcome,
                     ..record.calls[0].clone()
                 });
             },
@@ -392,7 +392,7 @@ fn each_watch_guarantee_is_checked() {
             &[Unique],
         ),
         (
-            "a revision in pieces",
+            "a revision is split across responses",
             |watched| {
                 let rest = watched.responses[3].events.split_off(1);
                 let rest = WatchResponse {
@@ -423,14 +423,14 @@ fn each_watch_guarantee_is_checked() {
             &[Resumable],
         ),
         (
-            "a gap",
+            "an event in the middle is missing",
             |watched| {
                 watched.responses.remove(4);
             },
             &[Reliable],
         ),
         (
-            "a value that was never there",
+            "a value that was never written",
             |watched| {
                 let kv = watched.responses[5].events[0].kv.as_mut();
                 kv.expect("events have keys").value = bytes("?");

@@ -11,7 +11,7 @@ fn value(number: u64) -> Value {
     (number > 0).then(|| number.to_string().into())
 }
 
-/// Creates an operation. A `returned_ns` of 0 means that it never returned.
+/// Creates an operation. A `returned_ns` of 0 means that it is lost: it never returned a response.
 fn operation(action: Action, called_ns: u64, returned_ns: u64) -> Operation {
     let returned_ns = (returned_ns > 0).then_some(returned_ns);
     Operation {
@@ -25,23 +25,23 @@ fn read(seen: u64, called_ns: u64, returned_ns: u64) -> Operation {
     operation(Action::Read(value(seen)), called_ns, returned_ns)
 }
 
-fn write(left: u64, called_ns: u64, returned_ns: u64) -> Operation {
-    operation(Action::Write(value(left)), called_ns, returned_ns)
+fn write(new: u64, called_ns: u64, returned_ns: u64) -> Operation {
+    operation(Action::Write(value(new)), called_ns, returned_ns)
 }
 
-fn swap(found: u64, left: u64, called_ns: u64, returned_ns: u64) -> Operation {
-    operation(Action::Swap(value(found), value(left)), called_ns, returned_ns)
+fn swap(found: u64, new: u64, called_ns: u64, returned_ns: u64) -> Operation {
+    operation(Action::Swap(value(found), value(new)), called_ns, returned_ns)
 }
 
 #[test]
 fn known_histories_get_the_expected_result() {
     use Verdict::{Linearizable, Violated};
     let cases = [
-        ("nothing", vec![], Linearizable),
-        ("empty at first", vec![read(0, 1, 2)], Linearizable),
-        ("a value from nowhere", vec![read(1, 1, 2)], Violated(0)),
+        ("no calls", vec![], Linearizable),
+        ("an initial read is empty", vec![read(0, 1, 2)], Linearizable),
+        ("a value never written", vec![read(1, 1, 2)], Violated(0)),
         (
-            "one after the other",
+            "a read follows a write",
             vec![write(1, 1, 2), read(1, 3, 4)],
             Linearizable,
         ),
@@ -88,7 +88,7 @@ fn known_histories_get_the_expected_result() {
             Violated(4),
         ),
         (
-            "two lost deletions can",
+            "two lost deletions explain empty reads both before and after a write",
             vec![
                 write(1, 1, 2),
                 write(0, 3, 0),
@@ -111,26 +111,26 @@ fn known_histories_get_the_expected_result() {
 }
 
 /// Checks linearizability by trying every order.
-fn has_order(left: &[&Operation], state: &Value) -> bool {
-    let certain = |one: &&&Operation| one.returned_ns.is_some();
-    if !left.iter().any(|one| certain(&one)) {
+fn has_order(pending: &[&Operation], state: &Value) -> bool {
+    let certain = |op: &&&Operation| op.returned_ns.is_some();
+    if !pending.iter().any(|op| certain(&op)) {
         return true;
     }
-    let first_return = left
+    let first_return = pending
         .iter()
-        .filter_map(|one| one.returned_ns)
+        .filter_map(|op| op.returned_ns)
         .min()
         .unwrap_or(u64::MAX);
-    (0..left.len()).any(|index| {
-        let one = left[index];
-        let next = match &one.action {
+    (0..pending.len()).any(|index| {
+        let op = pending[index];
+        let next = match &op.action {
             Action::Read(seen) if seen == state => state,
             Action::Write(to) => to,
             Action::Swap(from, to) if from == state => to,
             Action::Read(_) | Action::Swap(..) => return false,
         };
-        let rest = [&left[..index], &left[index + 1..]].concat();
-        one.called_ns <= first_return && has_order(&rest, next)
+        let rest = [&pending[..index], &pending[index + 1..]].concat();
+        op.called_ns <= first_return && has_order(&rest, next)
     })
 }
 
@@ -146,11 +146,11 @@ fn search_agrees_with_brute_force_on_small_histories() {
                     0 => 0,
                     _ => called + rng.random_range(0..6),
                 };
-                let (one, other) = (rng.random_range(0..3), rng.random_range(0..3));
+                let (first, other) = (rng.random_range(0..3), rng.random_range(0..3));
                 match rng.random_range(0..5) {
-                    0 | 1 => read(one, called, called + rng.random_range(0..6)),
-                    2 | 3 => write(one, called, returned),
-                    _ => swap(one, other, called, returned),
+                    0 | 1 => read(first, called, called + rng.random_range(0..6)),
+                    2 | 3 => write(first, called, returned),
+                    _ => swap(first, other, called, returned),
                 }
             })
             .collect();
@@ -205,18 +205,18 @@ fn stale_read_among_ten_thousand_calls_is_found() {
     let index = good
         .iter()
         .enumerate()
-        .position(|(index, one)| index > 9_000 && matches!(one.action, Action::Read(_)))
+        .position(|(index, op)| index > 9_000 && matches!(op.action, Action::Read(_)))
         .expect("there are reads");
     let mut stale = good.clone();
     // Make the read return a value from a hundred calls earlier.
     stale[index].action = good[..index - 100]
         .iter()
         .rev()
-        .find_map(|one| match &one.action {
+        .find_map(|op| match &op.action {
             Action::Read(seen) => Some(Action::Read(seen.clone())),
             _ => None,
         })
-        .expect("there are earlier ones");
+        .expect("there are earlier reads");
     assert!(matches!(check(&stale, STEPS), Verdict::Violated(_)));
     assert_eq!(check(&good, 100), Verdict::Undecided, "the step limit applies");
 }
