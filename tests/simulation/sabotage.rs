@@ -30,8 +30,8 @@ struct Search {
 /// bug and shows that it is found.
 fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
-        Bug::NoWitnesses => Some("consensus::failover::witness::tests::who_may_act_and_who_runs"),
-        Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::whose_word_counts"),
+        Bug::NoWitnesses => Some("consensus::failover::failure_reports::tests::which_replica_may_act_and_which_campaigns"),
+        Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
         Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
         Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),

@@ -182,7 +182,8 @@ mod tests {
         #[test]
         fn an_election_without_failure_reports_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let result = std::panic::catch_unwind(|| with(Bug::NoWitnesses, which_replica_may_act_and_which_campaigns));
+            let result =
+                std::panic::catch_unwind(|| with(Bug::NoWitnesses, which_replica_may_act_and_which_campaigns));
             assert!(result.is_err());
         }
     }
