@@ -1,4 +1,4 @@
-//! The `QUORATE_*` environment variables, and etcd's.
+//! Reads the `QUORATE_*` environment variables, and etcd's `ETCD_*` variables.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -20,8 +20,8 @@ const OTHER_VARIABLES: [&str; 6] = [
 /// A name within this edit distance of a known one is taken for a typo.
 const TYPO_DISTANCE_MAX: usize = 2;
 
-/// The variables that are set. An empty one counts as unset: Helm and Compose write one for a value that is
-/// missing.
+/// The variables that are set. An empty variable counts as unset, because Helm and Compose write a missing
+/// value that way.
 #[derive(Debug, Default)]
 pub struct Environment(BTreeMap<String, OsString>);
 

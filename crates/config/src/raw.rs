@@ -15,7 +15,7 @@ pub struct RawSettings(BTreeMap<&'static str, RawValue>);
 #[derive(Debug, Clone)]
 struct RawValue {
     value: OsString,
-    /// The flag, the variable, or the key and its line.
+    /// Where the value was set: the flag, the variable, or the file key and its line.
     origin: String,
 }
 
@@ -30,7 +30,7 @@ impl RawSettings {
         values
     }
 
-    /// Sets the setting of this flag, which must be in [`SETTINGS`]. Errors about the value name `origin`.
+    /// Sets the setting of this flag, which must be in [`SETTINGS`]. Error messages cite `origin`.
     pub fn set(&mut self, flag: &str, value: impl Into<OsString>, origin: String) {
         let value = value.into();
         self.0.insert(setting(flag).flag, RawValue { value, origin });
@@ -41,7 +41,7 @@ impl RawSettings {
         self.0.remove(flag).map(|raw| raw.origin)
     }
 
-    /// These values, and those of `fallback` where there are none.
+    /// Fills the settings that are missing in `self` from `fallback`.
     pub(crate) fn or(mut self, mut fallback: Self) -> Self {
         fallback.0.append(&mut self.0);
         fallback

@@ -77,7 +77,7 @@ fn ports(text: &str) -> Result<[u16; 3], String> {
     let ports: Vec<_> = text.split('/').map(port).collect();
     match ports[..] {
         [Some(clients), Some(peers), Some(liveness)] => Ok([clients, peers, liveness]),
-        // etcd's client URLs and its --initial-cluster.
+        // A single default port, as in etcd's client URLs and --initial-cluster, selects all default ports.
         [Some(port)] if PORTS[..2].contains(&port) => Ok(PORTS),
         [Some(port)] => Err(format!(
             "{port} could be the client or the peer port; give all three ports, as in :2379/2380/2382"

@@ -43,7 +43,7 @@ pub struct Settings {
     pub peers_dns: Option<String>,
     /// The directory of the log and the snapshots.
     pub data_dir: PathBuf,
-    /// The local host of the client, peer and liveness ports.
+    /// The local bind address of the client, peer and liveness ports.
     pub bind: Option<String>,
     /// The address of probes, metrics and the console.
     pub http: Option<String>,
@@ -111,7 +111,7 @@ impl Settings {
         }
         let mut values = RawSettings::from_environment(environment);
         values.parse("auth-client-cert-user", boolean)?;
-        // It would need the TLS files.
+        // Drop this setting once it has parsed: `checked` would reject it without the TLS files.
         values.remove("auth-client-cert-user");
         Self::merge(values, None, "host")?.checked()
     }
@@ -134,7 +134,7 @@ impl Settings {
 
     fn merge(overrides: RawSettings, file: Option<RawSettings>, host: &str) -> Result<Self, String> {
         let has_list = overrides.has("replicas") || overrides.has("peers-dns");
-        // These suggest a deployment whose list was forgotten, which must not start as a cluster of its own.
+        // A file or these flags imply a cluster. If the replica list was forgotten, do not start standalone.
         let expects_cluster = file.is_some()
             || ["name", "join", "group-size"]
                 .iter()

@@ -30,7 +30,7 @@ pub(crate) fn sequence_reused() -> Status {
     ))
 }
 
-/// The state machine rejected the request.
+/// The state machine rejected the request. The protobuf API calls a rejection `Refused`.
 pub(crate) fn rejected(rejection: Rejection) -> Status {
     let reason = reason(&rejection);
     let detail = v1::Refused {
@@ -60,15 +60,14 @@ pub(crate) fn worker_lookup(error: WorkerLookupError) -> Status {
     with_reason(v1::Reason::WorkerNotFound, error.to_string())
 }
 
-/// The leader cannot allocate timestamps.
+/// The leader cannot allocate timestamps. `ClockApart` means that its clock is too far off.
 pub(crate) fn no_timestamps(error: NoTimestamps) -> Status {
     match error {
         NoTimestamps::Refused(rejection) => rejected(rejection),
-        NoTimestamps::Clock(apart) => with_reason(v1::Reason::ClockApart, apart.to_string()),
+        NoTimestamps::Clock(skew) => with_reason(v1::Reason::ClockApart, skew.to_string()),
     }
 }
 
-/// The replica could not serve the request.
 pub(crate) fn unavailable(error: Unavailable) -> Status {
     let message = error.to_string();
     match error {
@@ -99,7 +98,6 @@ pub(crate) fn leader(leadership: &Leadership) -> Option<v1::LeaderHint> {
     Some(hint(leadership.term, leader))
 }
 
-/// The current leader, if it is another replica.
 pub(crate) fn leader_elsewhere(leadership: &Leadership) -> Option<v1::LeaderHint> {
     leader(leadership).filter(|_| !leadership.is_me)
 }
@@ -109,7 +107,7 @@ pub(crate) fn stopping(leadership: &Leadership) -> Status {
     redirect(leadership).unwrap_or_else(|| unavailable(Unavailable::Stopped))
 }
 
-/// A leadership transfer failed.
+/// Maps the error of a leadership transfer.
 pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status {
     let message = error.to_string();
     match error {
@@ -122,7 +120,7 @@ pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status 
     }
 }
 
-/// A membership change failed.
+/// Maps the error of a membership change.
 pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
     use v1::Reason;
     let message = error.to_string();
@@ -219,6 +217,7 @@ fn reason(rejection: &Rejection) -> v1::Reason {
         Rejection::Coordinator(rejection) => coordinator_reason(rejection),
         Rejection::InvalidParameter(_) => Reason::InvalidParameter,
         Rejection::ClientUnknown { .. } => Reason::ClientUnknown,
+        // A retry of a request whose cached result has been discarded.
         Rejection::RequestBelowFloor { .. } => Reason::RequestForgotten,
         Rejection::ClientResultsLimit => Reason::ClientAnswersLimit,
         Rejection::ClientLimit => Reason::ClientLimit,
@@ -246,6 +245,7 @@ fn coordinator_reason(rejection: &CoordinatorRejection) -> v1::Reason {
         Cause::CollectionAliasConflict { .. } => Reason::CollectionAliasConflict,
         // The capacity limit is on shards times partitions, so reducing either helps.
         Cause::PartitionLimit { .. } | Cause::CapacityLimit => Reason::PartitionLimit,
+        // The partition cannot be created or dropped by a client.
         Cause::PartitionFixed { .. } => Reason::PartitionFixed,
         Cause::AliasNotFound { .. } => Reason::AliasNotFound,
         Cause::AliasExists { .. } => Reason::AliasExists,

@@ -1,4 +1,4 @@
-//! Tests the mapping of errors to gRPC statuses.
+//! Tests the mapping of errors to gRPC statuses. The protobuf API calls a rejection `Refused`.
 
 use quorate_api::decode_detail;
 use quorate_coordinator::{
@@ -68,12 +68,14 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::Coordinator(CoordinatorRejection::DatabaseIsDefault) => DatabaseIsDefault,
             Rejection::Coordinator(CoordinatorRejection::CollectionAliasConflict { database: n(), name: n(), why: AliasConflict::IsAlias }) =>
                 CollectionAliasConflict,
+            // The default partition cannot be dropped.
             Rejection::Coordinator(CoordinatorRejection::PartitionFixed { collection: n(), name: n(), why: FixedPartition::Default }) =>
                 PartitionFixed,
             Rejection::Coordinator(CoordinatorRejection::AliasCollectionConflict { database: n(), name: n() }) => AliasCollectionConflict,
             Rejection::Coordinator(CoordinatorRejection::SegmentState { segment, is: SegmentState::Growing, wanted: SegmentState::Flushed }) =>
                 SegmentState,
             Rejection::Coordinator(CoordinatorRejection::SegmentAssigned { segment, until: LogTime(2) }) => SegmentAssigned,
+            // The rows to save are not newer than the segment's checkpoint.
             Rejection::Coordinator(CoordinatorRejection::SegmentBehind { segment, checkpoint: 2 }) => SegmentBehind,
             Rejection::FeatureLevel { needs: 2, has: 1 } => FeatureLevel,
         }
@@ -94,7 +96,7 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::Coordinator(CoordinatorRejection::CapacityLimit) => PartitionLimit,
             Rejection::Coordinator(CoordinatorRejection::AliasLimit { collection: n() }) => AliasLimit,
             Rejection::Coordinator(CoordinatorRejection::SessionLimit) => SessionLimit,
-            Rejection::ClientResultsLimit => ClientAnswersLimit,
+            Rejection::ClientResultsLimit => ClientAnswersLimit, // Too many cached results.
             Rejection::ClientLimit => ClientLimit,
             Rejection::Coordinator(CoordinatorRejection::SegmentBinlogLimit { segment }) => SegmentBinlogLimit,
         }
@@ -108,6 +110,7 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
         Code::Aborted => {
             Rejection::Coordinator(CoordinatorRejection::SessionFenced { session, epoch }) => SessionFenced,
             Rejection::ClientUnknown { client: ClientId(1) } => ClientUnknown,
+            // A retry of a request whose cached result was discarded; `floor` is the lowest sequence kept.
             Rejection::RequestBelowFloor { sequence: 1, floor: 2 } => RequestForgotten,
             Rejection::Coordinator(CoordinatorRejection::ChannelNotHeld { collection: CollectionId(1), shard: 2 }) => ChannelNotHeld,
             Rejection::Coordinator(CoordinatorRejection::SegmentChanged { segment }) => SegmentChanged,
@@ -235,10 +238,10 @@ fn member_errors_map_to_codes_outcomes_and_reasons() {
             },
             failed("MEMBER_BEHIND"),
         ),
-        (MemberError::Even { voters: 4 }, failed("EVEN_VOTERS")),
+        (MemberError::Even { voters: 4 }, failed("EVEN_VOTERS")), // An even number of voters.
         (
             MemberError::QuorumAtRisk {
-                whose: "future",
+                whose: "future", // The voter set after the change.
                 voters: 3,
                 reachable: 1,
                 needed: 2,
@@ -275,7 +278,7 @@ fn member_errors_map_to_codes_outcomes_and_reasons() {
 }
 
 #[test]
-fn only_tonics_decoding_errors_get_a_detail() {
+fn an_error_detail_is_added_only_to_tonic_decoding_errors() {
     let cases = [
         (Status::out_of_range("too large"), Code::InvalidArgument, true),
         (Status::internal("failed to decode"), Code::InvalidArgument, true),
@@ -303,9 +306,9 @@ fn only_tonics_decoding_errors_get_a_detail() {
 
 #[test]
 fn timestamp_errors_report_their_reason() {
-    let apart = NoTimestamps::Clock(quorate_replica::ClockApart::Behind { days: 9_000 });
+    let clock_skew = NoTimestamps::Clock(quorate_replica::ClockApart::Behind { days: 9_000 });
     let cases = [
-        (apart, "CLOCK_APART", "is 9000 days behind"),
+        (clock_skew, "CLOCK_APART", "is 9000 days behind"),
         (
             NoTimestamps::Refused(Rejection::FeatureLevel { needs: 5, has: 4 }),
             "FEATURE_LEVEL",

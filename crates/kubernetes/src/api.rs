@@ -1,5 +1,5 @@
-//! A minimal client of the Kubernetes API, with the pod's service account. Each request has a connection of
-//! its own.
+//! A minimal client of the Kubernetes API, with the pod's service account. Each request opens a new
+//! connection.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

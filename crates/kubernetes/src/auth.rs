@@ -18,7 +18,7 @@ use crate::log::note;
 
 const ROOT: &str = "root";
 
-/// Gives root the connection's password, and enables authentication. Changes nothing if it is on already.
+/// Sets root's password to `connection.root_password()` and enables authentication, unless it is already on.
 pub(crate) async fn enable(connection: &dyn Connection, address: &str) -> Result<(), Error> {
     let password = connection.root_password()?;
     let network: Arc<dyn Network> = match connection.tls()? {

@@ -16,8 +16,8 @@ fn claim_of(pod: &str) -> String {
     format!("data-{pod}")
 }
 
-/// Argo CD treats the claims as its own, because of their labels. The claim template cannot carry the
-/// annotation that stops it from deleting them, because the template of an existing StatefulSet is immutable.
+/// Annotates a pod's claim so that Argo CD, which considers it its own because of its labels, never deletes
+/// it. The claim template cannot carry the annotation: it is immutable in an existing StatefulSet.
 pub(crate) async fn protect(api: &Api, pod: &str) -> Result<(), Error> {
     let name = claim_of(pod);
     let Some(claim) = api.claim(&name).await? else {
@@ -49,7 +49,7 @@ pub(crate) async fn record_removal(
     records.set_removal(pod, Some(removal)).await
 }
 
-/// A removed member's data can never rejoin, and would stop its pod after the next scale-up.
+/// Deletes removed members' claims: that data cannot rejoin, and would stop the pod after the next scale-up.
 pub(crate) async fn finish_removals(
     api: &Api,
     records: &mut Records<'_>,
@@ -67,8 +67,8 @@ pub(crate) async fn finish_removals(
             records.set_removal(&pod, None).await?;
         }
     }
-    // If the StatefulSet did not shrink after all, such a pod keeps its deleted claim alive, and can never
-    // join.
+    // If the StatefulSet did not shrink after all, a removed member's pod keeps its deleted claim alive and
+    // can never join, so delete the pod.
     let non_members = set.pods.iter().filter(|pod| !cluster.has(&pod.name));
     for pod in non_members.filter(|pod| pod.is_scheduled && !pod.is_terminating && !set.is_surplus(&pod.name))
     {

@@ -36,8 +36,8 @@ impl Cluster {
         client: &Client,
         set: &StatefulSet,
     ) -> Result<Self, Error> {
-        // Pods on copied volumes are never ready, and the members that they know are those of the original
-        // cluster.
+        // Require a ready pod. Pods on volumes copied from another cluster are never ready, and would report
+        // the members of that cluster.
         if !set.pods.iter().any(|pod| pod.is_ready) {
             return Err(Error::Retry(
                 "no pod is ready; the log of each says why".to_owned(),
@@ -57,7 +57,7 @@ impl Cluster {
         let topology = status.topology.unwrap_or_default();
         let mut members = Vec::new();
         for member in topology.members {
-            // It may have joined between the two calls.
+            // A pending member may have joined between the two calls.
             unstarted.retain(|pending| pending.node_id != member.node_id);
             let is_leader = member.node_id == leader.0;
             let mut connected_peers = status.peers.iter().filter(|peer| peer.linked);

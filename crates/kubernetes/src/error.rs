@@ -14,7 +14,7 @@ pub enum Error {
     Retry(String),
 }
 
-/// Ends a pass that can do nothing now.
+/// The error that ends a reconcile iteration which must wait and try again.
 pub(crate) fn waiting(why: &str) -> Error {
     Error::Retry(format!("waiting: {why}"))
 }

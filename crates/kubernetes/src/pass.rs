@@ -1,4 +1,4 @@
-//! One pass of the reconciler: takes the step that `plan` chooses.
+//! One iteration (pass) of the reconcile loop: executes the step that `plan` chooses.
 
 use futures_util::FutureExt;
 use quorate_client::{Client, Error as ClientError, v1};
@@ -27,7 +27,7 @@ pub(crate) struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Takes at most one step. Ends with [`Error::Retry`], and a line for the log, if another should
+    /// Takes at most one step. Ends with [`Error::Retry`], and a line for the log, if another step should
     /// follow.
     pub(crate) async fn advance(
         mut self,

@@ -11,13 +11,12 @@ pub(crate) enum Step {
     Done,
     /// Nothing can be done now, for this reason.
     Wait(String),
-    /// Replace an outdated pod that is not ready, which the disruption budget may not allow.
+    /// Replace an outdated pod that is not ready, bypassing the disruption budget, which might forbid it.
     Delete(Pod),
     /// Replace an outdated pod, if the disruption budget allows it.
     Evict(Pod),
     /// Let these replicas join.
     Approve(Vec<String>),
-    /// One membership change.
     Change {
         promote: Vec<Member>,
         remove: Vec<Member>,
@@ -33,7 +32,7 @@ pub(crate) fn next(set: &StatefulSet, members: Result<&[Member], String>) -> Ste
         Ok(members) => members,
         Err(why) => return Step::Wait(why),
     };
-    // Change the membership first: with five voters and three pods, the quorum needs every pod.
+    // Change the membership first: after scaling from five voters to three pods, the quorum needs every pod.
     match membership(set, members) {
         Step::Done => update(set, members),
         step => step,
@@ -47,7 +46,7 @@ fn replaceable_while_down<'a>(set: &'a StatefulSet, members: &[Member]) -> Optio
             .iter()
             .filter(|pod| !pod.is_ready && !set.is_surplus(&pod.name))
     };
-    // If the new template does not work, an old pod is better left to come back as it is.
+    // If the new template does not work, replace no more pods: the old pods may still recover.
     if pods().any(|pod| !pod.is_outdated && (!pod.is_running || pod.has_restarted)) {
         return None;
     }

@@ -16,8 +16,8 @@ use futures_util::StreamExt;
 use quorate::{Coordinator, MemberConfig, MemberName};
 use tokio::time::sleep;
 
-fn listed() -> Result<Vec<MemberConfig>, Box<dyn Error>> {
-    let entry = |number: u16| {
+fn members() -> Result<Vec<MemberConfig>, Box<dyn Error>> {
+    let member = |number: u16| {
         let address = |port: u16| format!("127.0.0.1:{}", 25_000 + 10 * number + port);
         Ok(MemberConfig {
             name: MemberName::new(format!("process-{number}"))?,
@@ -26,7 +26,7 @@ fn listed() -> Result<Vec<MemberConfig>, Box<dyn Error>> {
             liveness_address: address(2),
         })
     };
-    (0..3).map(entry).collect()
+    (0..3).map(member).collect()
 }
 
 #[tokio::main]
@@ -35,12 +35,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let number: usize = number
         .ok_or("give the number of the process: 0, 1 or 2")?
         .parse()?;
-    let listed = listed()?;
-    let name = &listed.get(number).ok_or("the number must be 0, 1 or 2")?.name;
+    let members = members()?;
+    let name = &members.get(number).ok_or("the number must be 0, 1 or 2")?.name;
     let directory = std::env::temp_dir().join("quorate-one-per-process");
     let coordinator = Coordinator::builder()
         .name(name.as_str())
-        .replicas(listed.clone())
+        .replicas(members.clone())
         .data_dir(directory.join(name.as_str()))
         .bind("127.0.0.1")
         .start()

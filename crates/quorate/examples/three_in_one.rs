@@ -39,15 +39,15 @@ async fn lead(guard: LeaderGuard, name: String, steps: mpsc::Sender<String>) {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = std::env::temp_dir().join(format!("quorate-three-in-one-{}", std::process::id()));
-    let listed = (0..3).map(replica).collect::<Result<Vec<_>, _>>()?;
+    let members = (0..3).map(replica).collect::<Result<Vec<_>, _>>()?;
     let (steps, mut reports) = mpsc::channel(16);
 
     let mut cluster = Vec::new();
-    for entry in &listed {
-        let name = entry.name.as_str();
+    for member in &members {
+        let name = member.name.as_str();
         let coordinator = Coordinator::builder()
             .name(name)
-            .replicas(listed.clone())
+            .replicas(members.clone())
             .data_dir(directory.join(name))
             .bind("127.0.0.1")
             .start()
@@ -59,7 +59,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     println!("the cluster is ready");
 
-    // One task per replica; only the leader's does anything.
+    // One task per replica; only the task on the leader does anything.
     let mut tasks = Vec::new();
     for coordinator in cluster {
         let steps = steps.clone();

@@ -1,4 +1,4 @@
-//! Applies etcd's users to the coordinator API, and warns of what they leave unprotected.
+//! Applies etcd's users to the coordinator API, and warns if a login or TLS is not required.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ fn auth_error(denied: Denied) -> AuthError {
     }
 }
 
-/// What authentication leaves unprotected with these settings.
+/// Returns a warning for each way in which these settings let a caller bypass authentication.
 pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     if !is_login_required {

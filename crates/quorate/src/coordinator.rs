@@ -29,7 +29,7 @@ impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("Coordinator");
         debug
-            .field("replica", &self.0.entry)
+            .field("replica", &self.0.own_config)
             .field("http_address", &self.0.http_address)
             .finish_non_exhaustive()
     }
@@ -44,7 +44,7 @@ impl Coordinator {
     /// Returns this replica's entry in the list of replicas.
     #[must_use]
     pub fn listed(&self) -> &MemberConfig {
-        &self.0.entry
+        &self.0.own_config
     }
 
     /// Returns the bound address of the HTTP server (probes, metrics and console), if it is enabled.
@@ -62,7 +62,7 @@ impl Coordinator {
     /// Returns a stream of this replica's view of the leadership: the current value, then each change. A slow
     /// reader may skip intermediate values but always gets the latest. The stream ends with the replica.
     pub fn leadership(&self) -> impl Stream<Item = Leadership> + Send + Unpin + use<> {
-        values(self.0.replica.leadership())
+        watch_stream(self.0.replica.leadership())
     }
 
     /// Waits for a fault that stops this replica, such as a disk failure, corruption or a broken invariant.
@@ -91,13 +91,13 @@ impl Coordinator {
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
     /// requests in flight, closes the client port, and stops the replica. The liveness port closes last.
     pub async fn shutdown(mut self) {
-        tracing::info!(name = %self.0.entry.name, "replica stopping");
+        tracing::info!(name = %self.0.own_config.name, "replica stopping");
         self.0.replica.prepare_stop().await;
         self.0.server.drain().await;
         self.0.server.close().await;
         self.0.replica.stop().await;
         self.0.tasks.shutdown().await;
-        tracing::info!(name = %self.0.entry.name, "replica stopped");
+        tracing::info!(name = %self.0.own_config.name, "replica stopped");
     }
 }
 
@@ -380,7 +380,7 @@ impl Builder {
 }
 
 /// Streams the current value, then each newer one.
-fn values<T: Clone + Send + Sync + 'static>(
+fn watch_stream<T: Clone + Send + Sync + 'static>(
     receiver: watch::Receiver<T>,
 ) -> impl Stream<Item = T> + Send + Unpin + use<T> {
     Box::pin(stream::unfold(
@@ -439,7 +439,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_starts_with_the_current_value_and_ends_with_its_sender() {
         let (sender, receiver) = watch::channel(1);
-        let mut seen = values(receiver);
+        let mut seen = watch_stream(receiver);
         assert_eq!(seen.next().await, Some(1));
         sender.send_replace(2);
         sender.send_replace(3);

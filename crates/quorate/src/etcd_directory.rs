@@ -9,9 +9,9 @@ use quorate_store::OpenError;
 
 use crate::listen::port;
 
-/// Fails if `directory` holds etcd's data and none of a replica.
-pub(crate) fn reject(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
-    // Release 0.1.0 started beside etcd's files, and what it stored there must still open.
+/// Fails if `directory` holds etcd's data and no data of a Quorate replica.
+pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
+    // These files are Quorate's. Release 0.1.0 could store them beside etcd's, and they must still open.
     if ["IDENTITY", "facts.sled"]
         .iter()
         .any(|name| directory.join(name).exists())

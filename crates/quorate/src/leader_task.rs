@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guard_holds_for_one_term_of_a_serving_leader() {
+    fn a_guard_is_valid_for_one_term_of_a_serving_leader() {
         let state = |term, serving| Leadership {
             term: Term(term),
             leader: None,
@@ -141,7 +141,7 @@ mod tests {
             serving,
         };
         let cases = [
-            ("its own term", state(3, true), true),
+            ("leader of the guard's term", state(3, true), true),
             ("not serving", state(3, false), false),
             ("leader of a later term", state(5, true), false),
             ("a follower", state(4, false), false),

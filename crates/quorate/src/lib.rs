@@ -59,7 +59,7 @@ pub mod backup {
 }
 
 /// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of
-/// one. Also makes copies of a cluster's directories a cluster of their own.
+/// one. Also turns copies of a cluster's data directories into a separate cluster.
 pub mod recovery {
     pub use quorate_replica::{ForkError, Forked, RecoverError, Recovered, Recovery};
     pub use quorate_store::{Identity, LogState};

@@ -1,5 +1,5 @@
-//! Opens the ports of a replica. The liveness port comes first: peers take it as proof that the process is
-//! alive.
+//! Opens the ports of a replica. The liveness port opens first: peers keep a connection to it, and detect a
+//! crash when that connection closes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,7 +36,6 @@ pub(crate) struct Addresses {
     pub(crate) http: Vec<String>,
 }
 
-/// The listeners of one replica.
 pub(crate) struct Bound {
     pub(crate) replica: Listeners,
     pub(crate) clients: Listener,
@@ -53,18 +52,18 @@ pub(crate) async fn listen(
     network: &dyn Network,
     tls: &Tls,
     addresses: &Addresses,
-    entry: &MemberConfig,
+    config: &MemberConfig,
 ) -> Result<Bound, StartError> {
     let bind = addresses.bind.as_deref().map(bracketed);
     let wildcard = match &bind {
         Some(host) if host.contains(':') => ANY_IPV6,
         Some(_) => ANY_IPV4,
-        None if is_ipv4(network, entry).await => ANY_IPV4,
+        None if is_ipv4(network, config).await => ANY_IPV4,
         None => ANY_IPV6,
     };
-    if bind.as_deref() == Some(ANY_IPV4) && entry.peer_address.starts_with('[') {
+    if bind.as_deref() == Some(ANY_IPV4) && config.peer_address.starts_with('[') {
         tracing::warn!(
-            address = entry.peer_address,
+            address = config.peer_address,
             "this replica is listed with an IPv6 address but listens on IPv4 only; set bind to ::"
         );
     }
@@ -74,13 +73,13 @@ pub(crate) async fn listen(
         configured => configured.to_vec(),
     };
 
-    let peers = or_listed(&addresses.peers, &entry.peer_address);
+    let peers = or_listed(&addresses.peers, &config.peer_address);
     let (members, membership) = oneshot::channel();
-    let replica = if entry.liveness_address == entry.peer_address {
+    let replica = if config.liveness_address == config.peer_address {
         let listeners = open(&**peer_network, Port::Peers, &peers, wildcard).await?;
         let stored = stored_liveness_port(
             Arc::clone(peer_network),
-            entry.name.clone(),
+            config.name.clone(),
             peers,
             wildcard,
             membership,
@@ -88,7 +87,7 @@ pub(crate) async fn listen(
         let stored = stream::once(stored).flatten().boxed();
         Listeners::shared(Listener::new(Merged::new(listeners, Some(stored))))
     } else {
-        let liveness = with_port(&peers, port(&entry.liveness_address));
+        let liveness = with_port(&peers, port(&config.liveness_address));
         Listeners {
             liveness: merge(open(&**peer_network, Port::Liveness, &liveness, wildcard).await?),
             peer: merge(open(&**peer_network, Port::Peers, &peers, wildcard).await?),
@@ -96,7 +95,7 @@ pub(crate) async fn listen(
     };
 
     let clients = if addresses.plain_clients.is_empty() {
-        or_listed(&addresses.clients, &entry.client_address)
+        or_listed(&addresses.clients, &config.client_address)
     } else {
         addresses.clients.clone()
     };
@@ -169,7 +168,6 @@ async fn stored_liveness_port(
     }
 }
 
-/// The hosts of `addresses` with another port.
 fn with_port(addresses: &[String], port: &str) -> Vec<String> {
     let hosts = addresses.iter().filter_map(|address| address.rsplit_once(':'));
     let mut addresses: Vec<_> = hosts.map(|(host, _)| format!("{host}:{port}")).collect();
@@ -216,13 +214,13 @@ impl Listen for Merged {
     }
 }
 
-/// Whether all addresses of `entry` are known to be reachable over IPv4. A name may not resolve yet: a new
-/// pod's does not.
-async fn is_ipv4(network: &dyn Network, entry: &MemberConfig) -> bool {
+/// Whether all addresses of `config` are known to be reachable over IPv4. A host name, such as a new pod's,
+/// may not resolve yet.
+async fn is_ipv4(network: &dyn Network, config: &MemberConfig) -> bool {
     for address in [
-        &entry.liveness_address,
-        &entry.peer_address,
-        &entry.client_address,
+        &config.liveness_address,
+        &config.peer_address,
+        &config.client_address,
     ] {
         match timeout(RESOLVE_TIMEOUT, network.resolve(address)).await {
             Ok(Ok(resolved)) if resolved.iter().any(SocketAddr::is_ipv4) => {}
@@ -262,7 +260,6 @@ pub(crate) fn port(address: &str) -> &str {
     address.rsplit_once(':').map_or("", |(_, port)| port)
 }
 
-/// Puts an IPv6 host in brackets.
 fn bracketed(host: &str) -> String {
     if host.contains(':') && !host.starts_with('[') {
         format!("[{host}]")
@@ -327,7 +324,7 @@ mod tests {
             ("v6", Some("::1"), true, "[::1]", "[::]"),
         ];
         for (listed, bind, has_ipv6, host, http) in cases {
-            let entry = MemberConfig {
+            let config = MemberConfig {
                 name: MemberName::new("a").unwrap(),
                 liveness_address: format!("{listed}:1"),
                 peer_address: format!("{listed}:2"),
@@ -341,8 +338,8 @@ mod tests {
                 http: vec![":4".to_owned()],
                 ..Addresses::default()
             };
-            let tls = TlsSettings::default().load(&entry).unwrap();
-            listen(&peer_network, &*network, &tls, &local, &entry)
+            let tls = TlsSettings::default().load(&config).unwrap();
+            listen(&peer_network, &*network, &tls, &local, &config)
                 .await
                 .unwrap();
             let bound = network.addresses.lock().unwrap().join(" ");

@@ -25,7 +25,7 @@ use crate::tls::TlsSettings;
 /// A session whose stream broke expires after this time, unless its worker resumes it.
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 
-/// The values of a `Builder`, whose methods describe them.
+/// The settings of a `Builder`. See its methods for their documentation.
 #[derive(Clone)]
 pub(crate) struct StartOptions {
     pub(crate) name: Option<String>,
@@ -51,17 +51,15 @@ pub(crate) struct StartOptions {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// A started replica and its servers.
 pub(crate) struct Running {
     pub(crate) replica: Replica,
     pub(crate) server: Server,
-    pub(crate) entry: MemberConfig,
+    pub(crate) own_config: MemberConfig,
     pub(crate) http_address: Option<String>,
     /// Background tasks that stop with the replica.
     pub(crate) tasks: JoinSet<()>,
 }
 
-/// Where the replica stores its data.
 #[derive(Clone)]
 pub(crate) enum Storage {
     Directory(PathBuf),
@@ -99,25 +97,26 @@ impl Default for StartOptions {
 impl StartOptions {
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let (config, _) = self.checked()?;
-        Ok(self.tls.load(&own_entry(&config)).map(drop)?)
+        Ok(self.tls.load(&own_member_config(&config)).map(drop)?)
     }
 
     pub(crate) async fn start(self) -> Result<Running, StartError> {
         let (config, storage) = self.checked()?;
-        let entry = own_entry(&config);
-        let tls = self.tls.load(&entry)?;
+        let own_config = own_member_config(&config);
+        let tls = self.tls.load(&own_config)?;
         if let Storage::Directory(path) = &storage {
-            etcd_directory::reject(path, &config)?;
+            etcd_directory::reject_if_etcd_data_dir(path, &config)?;
         }
-        let transport = self.network.first_to_end();
-        let transport = transport.unwrap_or_else(|| Arc::clone(&self.network));
+        // Prefer sockets that close first when this process dies, so that peers detect a crash sooner.
+        let fast_closing_network = self.network.first_to_end();
+        let transport = fast_closing_network.unwrap_or_else(|| Arc::clone(&self.network));
         let peer_network = tls.peer_network(transport);
         let Bound {
             replica: listeners,
             clients,
             http,
             members,
-        } = listen::listen(&peer_network, &*self.network, &tls, &self.listen, &entry).await?;
+        } = listen::listen(&peer_network, &*self.network, &tls, &self.listen, &own_config).await?;
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
         let store = match storage {
             Storage::Open(store) => store,
@@ -141,7 +140,7 @@ impl StartOptions {
             },
         )
         .await;
-        // There is no receiver if the liveness port is separate.
+        // Only a shared peer and liveness port needs the member list; otherwise nothing receives it.
         let _ = members.send(replica.members());
         let listeners = quorate_server::Listeners { clients, http };
         let scheme = tls.scheme();
@@ -152,7 +151,7 @@ impl StartOptions {
             is_login_required: self.is_login_required,
         });
         replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.protects_peers()));
-        // Hash passwords on this runtime and not on the clients', whose threads may have a low priority.
+        // Hash passwords here, not on the runtime that serves clients, whose threads may have low priority.
         let hashing_runtime = Handle::current();
         let services = |lifecycle: &Lifecycle, routes| {
             let mut services = quorate_coordinator_api::start(replica.clone(), users, lifecycle, routes);
@@ -171,14 +170,14 @@ impl StartOptions {
             services
         };
         let server = Server::start(replica.clone(), listeners, self.server, environment, services);
-        tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
+        tracing::info!(name = %own_config.name, clients = own_config.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
         tls.spawn_reloaders(&mut tasks);
         Ok(Running {
             replica,
             server,
-            entry,
+            own_config,
             http_address,
             tasks,
         })
@@ -219,17 +218,17 @@ impl StartOptions {
     }
 }
 
-/// Leaves memory for the process and its log, for a second state while a snapshot is installed, and for the
-/// allocator's overhead on both.
+/// The default quota of the etcd store. It leaves memory for the process and its log, for a second state
+/// while a snapshot is installed, and for the allocator's overhead on both.
 fn default_quota(memory_bytes: u64) -> u64 {
     const PROCESS_BYTES: u64 = 256 << 20;
     const QUOTA_BYTES_MIN: u64 = 16 << 20;
     (memory_bytes.saturating_sub(PROCESS_BYTES) / 3).max(QUOTA_BYTES_MIN)
 }
 
-fn own_entry(config: &ReplicaConfig) -> MemberConfig {
-    let entry = config.listed.iter().find(|listed| listed.name == config.name);
-    entry.expect("a checked list names the replica itself").clone()
+fn own_member_config(config: &ReplicaConfig) -> MemberConfig {
+    let own_config = config.listed.iter().find(|listed| listed.name == config.name);
+    own_config.expect("a checked list names the replica itself").clone()
 }
 
 #[cfg(test)]

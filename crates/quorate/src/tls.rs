@@ -33,11 +33,11 @@ impl TlsSettings {
         }
     }
 
-    pub(crate) fn load(&self, entry: &MemberConfig) -> Result<Tls, TlsError> {
+    pub(crate) fn load(&self, member: &MemberConfig) -> Result<Tls, TlsError> {
         let is_for_peers_only = self.is_for_peers_only || self.clients.is_some();
-        let mut addresses = vec![entry.peer_address.as_str(), entry.liveness_address.as_str()];
+        let mut addresses = vec![member.peer_address.as_str(), member.liveness_address.as_str()];
         if !is_for_peers_only {
-            addresses.push(&entry.client_address);
+            addresses.push(&member.client_address);
         }
         let replica = self.replica.as_ref();
         Ok(Tls {

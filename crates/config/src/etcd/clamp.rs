@@ -1,4 +1,4 @@
-//! Replaces values that etcd accepts and `serve` does not with the nearest ones that it does.
+//! Clamps flag values that etcd accepts but `quorate serve` does not to the nearest supported value.
 
 use std::time::Duration;
 

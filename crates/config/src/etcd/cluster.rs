@@ -1,7 +1,7 @@
 //! Turns etcd's URLs into the list of replicas and the local addresses.
 //!
-//! etcd's flags name no liveness port, so liveness links share the peer port. They also lack the client addresses of
-//! the other members, which report them when the cluster forms.
+//! etcd's flags name no liveness port (for crash detection), so the peer port is shared. They also lack the
+//! client addresses of the other members, which report them when the cluster forms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -190,7 +190,8 @@ fn members(
 
 /// Converts etcdutl's flags to this member's name and a list for `--replicas`.
 ///
-/// The client ports are placeholders that differ on each host. A member publishes its client URL when it starts.
+/// The client ports are placeholders, unique within each host. A member publishes its client URL when it
+/// starts.
 pub fn restored_cluster(
     name: &str,
     list: Option<&str>,
@@ -279,7 +280,7 @@ impl Cluster {
                 "--initial-cluster-state is existing, but --initial-cluster names no other member".to_owned(),
             );
         }
-        // A restart forms no cluster, so its list may have any length, as that of a joining member may.
+        // A restart forms no cluster, so its list may have any length, like a joining member's list.
         let joins = is_existing || !can_form || has_data && replicas.len() > INITIAL_MEMBERS_MAX;
         if !joins && !has_data && replicas.len().is_multiple_of(2) {
             let (count, fewer) = (replicas.len(), replicas.len() - 1);

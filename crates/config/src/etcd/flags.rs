@@ -10,7 +10,7 @@ use crate::value::{boolean, excerpt};
 
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_";
 
-/// The flags that were set, by their name in the table. As in etcd, an empty value counts as none.
+/// The flags that were set, by their name in the table. As in etcd, an empty value counts as unset.
 #[derive(Debug, Default)]
 pub struct Flags(BTreeMap<&'static str, FlagValue>);
 
@@ -19,7 +19,7 @@ pub(super) struct FlagValue {
     pub(super) flag: Flag,
     /// `true` or `false` for a boolean flag.
     pub(super) value: String,
-    /// The flag, the variable or the key.
+    /// Where the value was set: the flag, the variable or the file key.
     pub(super) origin: String,
 }
 
@@ -83,7 +83,7 @@ impl Flags {
         self.0.values()
     }
 
-    /// Adds the variables. As in etcd, one for a flag that is on the command line is an error.
+    /// Adds the variables. As in etcd, setting both a flag and its variable is an error.
     pub(super) fn with_variables(mut self, variables: Self) -> Result<Self, String> {
         for (name, variable) in variables.0 {
             if let Some(flag) = self.0.get(name) {

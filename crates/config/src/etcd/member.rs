@@ -60,7 +60,7 @@ impl Member {
             let Some(variable) = quorate_values.remove(setting) else {
                 continue;
             };
-            // If --cert-file is set, these are for other commands in the same container.
+            // If --cert-file is set, the TLS variables are meant for other commands in the same container.
             if TLS_SETTINGS.contains(&setting) && flags.get("cert-file").is_none() {
                 return Err(format!(
                     "{variable} does not apply to `etcd`; use --cert-file and the other TLS flags"
@@ -90,7 +90,7 @@ impl Member {
     }
 }
 
-/// As in etcd, a file replaces all flags and variables. Unlike there, it cannot silently drop a security flag.
+/// As in etcd, a file replaces all flags and variables. Unlike in etcd, dropping a security flag is an error.
 fn merge(flags: Flags, variables: Flags, warnings: &mut Vec<String>) -> Result<Flags, String> {
     let Some(path) = flags.value("config-file").or(variables.value("config-file")) else {
         return flags.with_variables(variables);
@@ -138,7 +138,8 @@ fn apply_table(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings,
     Ok(values)
 }
 
-/// Quorate's own tokens are signed and valid at every member, which is what JWT is chosen for. Only its `ttl` is used.
+/// Reads `--auth-token`. Of `jwt`, only the `ttl` is used: Quorate's tokens are already valid at every
+/// member.
 fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings, String> {
     let mut values = RawSettings::default();
     let Some(entry) = flags.get("auth-token") else {
@@ -161,7 +162,7 @@ fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettin
     Ok(values)
 }
 
-/// Where etcd's defaults differ from those of `serve`.
+/// The settings whose default in etcd differs from the default of `quorate serve`.
 fn defaults(name: &str) -> RawSettings {
     let mut values = RawSettings::default();
     for (setting, value) in [

@@ -6,7 +6,7 @@ use crate::settings::ENTRIES_MAX;
 use crate::value::{boolean, duration, keyword, whole_number};
 use Handling::{Ignored, Mapped, Rejected, Setting};
 
-/// etcd renames flags by adding or removing this, so every flag is accepted with it and without.
+/// etcd renames flags by adding or removing this prefix, so every flag is accepted with and without it.
 pub(super) const EXPERIMENTAL: &str = "experimental-";
 
 /// Converts etcd's value to that of a setting; `None` leaves the setting at its default.
@@ -36,7 +36,7 @@ pub(super) struct Row {
 pub(super) struct Flag {
     pub(super) name: &'static str,
     pub(super) is_boolean: bool,
-    /// It must take effect or fail the start, wherever it is given.
+    /// A security flag must take effect or fail the start, wherever it is given.
     pub(super) is_security: bool,
     pub(super) handling: &'static Handling,
 }
@@ -184,7 +184,7 @@ fn unless_zero(value: &str) -> Result<Option<String>, String> {
     Ok((!["0", "0s"].contains(&value)).then(|| value.to_owned()))
 }
 
-/// A negative quota turns etcd's off. Here the memory is a limit in any case, so the default applies.
+/// In etcd, a negative value disables the quota. Quorate is always limited by memory, so the default applies.
 fn quota(value: &str) -> Result<Option<String>, String> {
     match value.strip_prefix('-').and_then(whole_number) {
         Some(_) => Ok(None),
@@ -192,7 +192,7 @@ fn quota(value: &str) -> Result<Option<String>, String> {
     }
 }
 
-/// etcd takes every duration: up to zero it selects the default, and gRPC raises a short interval to one second.
+/// As in etcd, zero or a negative duration selects the default, and a short one is raised to one second.
 fn keepalive(value: &str) -> Result<Option<String>, String> {
     if value == "0" || value.starts_with('-') {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! From etcd's flags, variables and file to the settings of a member.
+//! Tests the conversion of etcd's flags, variables and file to the settings of a member.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::*;
 use crate::raw::RawSettings;
 use crate::settings::Settings;
 
-const THREE: &str = "--name a --initial-cluster a=http://h:2380,b=http://h:2381,c=http://h:2382";
+const THREE_MEMBERS: &str = "--name a --initial-cluster a=http://h:2380,b=http://h:2381,c=http://h:2382";
 const HTTPS: &str = "--listen-client-urls https://h:1 --cert-file c --key-file k";
 
 /// Arguments that start with `ETCD_` or `QUORATE_` are variables.
@@ -32,7 +32,7 @@ fn read_file(yaml: &str, line: &str) -> Result<Member, String> {
 }
 
 /// The whole configuration as text, without the warnings.
-fn effect(member: Member) -> String {
+fn config_text(member: Member) -> String {
     let warnings = Vec::new();
     format!("{:?}", Member { warnings, ..member })
 }
@@ -129,7 +129,7 @@ fn flags_become_the_settings_of_serve() {
 
 #[test]
 fn urls_become_replicas_and_local_addresses() {
-    let member = read(&format!("{THREE} --listen-client-urls http://0.0.0.0:7")).unwrap();
+    let member = read(&format!("{THREE_MEMBERS} --listen-client-urls http://0.0.0.0:7")).unwrap();
     assert_eq!(replicas(&member), ["a h:2380 h:7", "b h:2381 ", "c h:2382 "]);
 
     let member = read(
@@ -186,7 +186,7 @@ fn an_unsupported_value_that_is_safe_to_change_becomes_the_nearest_one() {
     for (line, nearest) in cases {
         let member = read(line).expect(line);
         assert_eq!(member.warnings.len(), 1, "{line}: {:?}", member.warnings);
-        assert_eq!(effect(member), effect(read(nearest).unwrap()), "{line}");
+        assert_eq!(config_text(member), config_text(read(nearest).unwrap()), "{line}");
     }
 }
 
@@ -207,7 +207,7 @@ fn every_name_becomes_a_distinct_valid_name() {
 }
 
 #[test]
-fn the_flags_of_etcdutl_become_a_list_without_a_third_port() {
+fn the_flags_of_etcdutl_become_a_list_whose_peer_port_is_the_liveness_port() {
     let cases = [
         ("default", None, None, Ok("default=localhost:2379/2380/2380")),
         (
@@ -280,7 +280,7 @@ fn ignored_flags_cause_a_warning() {
         let member = read(line).unwrap();
         assert_eq!(member.warnings.len(), 1, "{line}: {member:?}");
         assert!(member.warnings[0].contains(want), "{line}: {member:?}");
-        assert_eq!(effect(member), effect(read("").unwrap()), "{line}");
+        assert_eq!(config_text(member), config_text(read("").unwrap()), "{line}");
     }
 }
 
@@ -289,7 +289,7 @@ fn errors_name_the_flag_and_the_reason() {
     let huge = format!("--{}", "x".repeat(100_000));
     let no_ca = format!("{HTTPS} --client-cert-auth");
     let plain_advertised = format!("{HTTPS} --advertise-client-urls http://h:1");
-    let other_port = format!("{THREE} --initial-advertise-peer-urls http://h:2381");
+    let other_port = format!("{THREE_MEMBERS} --initial-advertise-peer-urls http://h:2381");
     let cases = [
         ("--nmae a", "did you mean --name?"),
         ("---name a", "unknown flag"),
@@ -349,7 +349,7 @@ fn no_security_flag_is_accepted_without_effect() {
         let open = "--listen-peer-urls http://0.0.0.0:2380";
         let line = format!("{open} --{}={value}", flag.name);
         if let Ok(member) = read(&line) {
-            assert_ne!(effect(member), effect(read(open).unwrap()), "{line}");
+            assert_ne!(config_text(member), config_text(read(open).unwrap()), "{line}");
         }
         assert!(read_file("name: a", &line).is_err(), "{line}");
     }
@@ -395,9 +395,9 @@ colour: blue
         "{HTTPS} --name a --snapshot-count 500 --watch-progress-notify-interval 5s --listen-peer-urls https://h:2 \
          --peer-cert-file pc --peer-key-file pk --peer-trusted-ca-file pca"
     ));
-    assert_eq!(effect(member), effect(flags.unwrap()));
+    assert_eq!(config_text(member), config_text(flags.unwrap()));
     let from_empty_file = read_file("# empty\n", "").unwrap();
-    assert_eq!(effect(from_empty_file), effect(read("").unwrap()));
+    assert_eq!(config_text(from_empty_file), config_text(read("").unwrap()));
 }
 
 #[test]

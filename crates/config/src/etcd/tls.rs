@@ -1,5 +1,5 @@
-//! Turns etcd's TLS flags into the settings of each port. A flag that would leave an open port without the TLS that it
-//! asks for is an error.
+//! Turns etcd's TLS flags into the settings of each port. A TLS flag is an error if the port that it
+//! configures would still serve plaintext only.
 
 use quorate_tls::{ClientPortSettings, ReplicaFiles};
 

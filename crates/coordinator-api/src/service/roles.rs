@@ -32,11 +32,11 @@ impl v1::roles_server::Roles for Roles {
 
     async fn wait(&self, request: Request<v1::WaitRoleRequest>) -> RpcResult<v1::WaitRoleResponse> {
         let deadline = deadline::of(request.metadata()).min(Instant::now() + WAIT_MAX);
-        let known = request.into_inner();
-        let name = role::role_name(known.role).map_err(status::malformed)?;
-        let roles = self.on_leader()?;
+        let last_seen = request.into_inner();
+        let name = role::role_name(last_seen.role).map_err(status::malformed)?;
+        let roles = self.roles_if_leader()?;
         tokio::select! {
-            _ = timeout_at(deadline, roles.changed(&name, known.token, known.stop_requested)) => {
+            _ = timeout_at(deadline, roles.changed(&name, last_seen.token, last_seen.stop_requested)) => {
                 Ok(Response::new(v1::WaitRoleResponse {}))
             }
             () = self.0.stopping().cancelled() => Err(status::stopping(&self.0.leadership())),
@@ -71,13 +71,13 @@ impl v1::roles_server::Roles for Roles {
 }
 
 impl Roles {
-    fn on_leader(&self) -> Result<quorate_replica::Roles, Status> {
+    fn roles_if_leader(&self) -> Result<quorate_replica::Roles, Status> {
         self.0.check_leader()?;
         self.0.replica().roles().map_err(status::unavailable)
     }
 
     async fn propose(&self, command: Command, deadline: Instant) -> Result<RoleStatus, Status> {
-        let roles = self.on_leader()?;
+        let roles = self.roles_if_leader()?;
         match roles.propose(command, deadline).await {
             Ok(Ok(Reply::Coordinator(CoordinatorReply::Role(status)))) => Ok(status),
             Ok(Ok(_)) => Err(Status::internal("a role command had another kind of result")),

@@ -1,8 +1,8 @@
 //! The `Snapshots` service: streams a backup of the leader's state.
 //!
-//! A backup includes every write acknowledged before the call. Chunks are encoded from an immutable image as
-//! HTTP/2 flow control allows, so a slow reader blocks nothing else. At most [`BACKUPS_MAX`] run at once. A
-//! stream that ends early always ends with an error.
+//! A backup includes every write acknowledged before the call. Chunks are encoded from an immutable view of
+//! the state (`Image`) as HTTP/2 flow control allows, so a slow reader blocks nothing else. At most
+//! [`BACKUPS_MAX`] run at once. A stream that ends early always ends with an error.
 
 use std::sync::Arc;
 
@@ -33,8 +33,8 @@ impl Snapshots {
     }
 
     async fn begin(&self, deadline: tokio::time::Instant) -> Result<BackupStream, Unavailable> {
-        let full = |_| Unavailable::Overloaded { what: "backups" };
-        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(full)?;
+        let overloaded = |_| Unavailable::Overloaded { what: "backups" };
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(overloaded)?;
         let backup = self.context.replica().backup(deadline).await?;
         Ok(BackupStream {
             summary: Some(summary(&backup)),
@@ -78,7 +78,6 @@ fn summary(backup: &Backup) -> v1::SnapshotSummary {
     }
 }
 
-/// A backup that is being streamed.
 struct BackupStream {
     /// `None` once it has been sent.
     summary: Option<v1::SnapshotSummary>,
@@ -89,7 +88,6 @@ struct BackupStream {
 }
 
 impl BackupStream {
-    /// The next message; `None` after the last.
     async fn next(&mut self) -> Option<Result<v1::SaveSnapshotResponse, Status>> {
         if self.finished {
             return None;

@@ -1,9 +1,9 @@
 //! The `Timestamps` service: allocates timestamps that increase across the whole cluster.
 //!
-//! A stream responds in request order, and requests that arrive together share one read barrier. While there
-//! is no leader, requests are held, on a stream for ten seconds per batch. If another replica leads, the
-//! stream ends with a redirect. Requests need no ids: a retry gets new timestamps, and skipping the first
-//! ones is harmless.
+//! A stream responds in request order, and requests that arrive together share one ReadIndex round. While
+//! there is no leader, requests wait; on a stream, each batch waits up to ten seconds. If another replica
+//! leads, the stream ends with a redirect. Requests need no ids: a retry gets new timestamps, and skipping
+//! the first attempt's timestamps is harmless.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -92,7 +92,6 @@ async fn allocate(
 struct TimestampStream {
     context: ServiceContext,
     requests: Streaming<v1::AllocTimestampRequest>,
-    /// Responses that have not been sent yet.
     responses: VecDeque<v1::AllocTimestampResponse>,
     /// How the stream ends once `responses` is empty.
     end: Option<Result<(), Status>>,

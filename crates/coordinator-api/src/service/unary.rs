@@ -1,5 +1,5 @@
-//! The services in which every method is one command or one read of the state machine. Their methods come
-//! from the protos.
+//! The services in which every method is one command or one read of the state machine. `with_methods!` lists
+//! the methods of each.
 //!
 //! The methods share one instance of tonic's server code, which the generated servers would compile once for
 //! each of them.
@@ -68,34 +68,34 @@ pub(super) fn routes(router: Router, context: &ServiceContext) -> Router {
         })
 }
 
-fn write<Q, A>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
+fn write<Req, Resp>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
 where
-    Q: Write<Response = A> + Message + Default + 'static,
-    A: Message,
+    Req: Write<Response = Resp> + Message + Default + 'static,
+    Resp: Message,
 {
-    Box::pin(async move { context.write(decoded::<Q>(request)?).await.map(encoded) })
+    Box::pin(async move { context.write(decoded::<Req>(request)?).await.map(encoded) })
 }
 
-fn read<Q, A>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
+fn read<Req, Resp>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
 where
-    Q: Read<Response = A> + Message + Default + 'static,
-    A: Message,
+    Req: Read<Response = Resp> + Message + Default + 'static,
+    Resp: Message,
 {
-    Box::pin(async move { context.read(decoded::<Q>(request)?).await.map(encoded) })
+    Box::pin(async move { context.read(decoded::<Req>(request)?).await.map(encoded) })
 }
 
-fn read_stale<Q, A>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
+fn read_stale<Req, Resp>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
 where
-    Q: Read<Response = A> + Message + Default,
-    A: Message,
+    Req: Read<Response = Resp> + Message + Default,
+    Resp: Message,
 {
-    let response = decoded::<Q>(request).and_then(|request| context.read_stale(request));
+    let response = decoded::<Req>(request).and_then(|request| context.read_stale(request));
     Box::pin(std::future::ready(response.map(encoded)))
 }
 
-fn decoded<Q: Message + Default>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+fn decoded<Req: Message + Default>(request: Request<Bytes>) -> Result<Request<Req>, Status> {
     let (metadata, extensions, message) = request.into_parts();
-    let message = Q::decode(message).map_err(undecodable)?;
+    let message = Req::decode(message).map_err(undecodable)?;
     Ok(Request::from_parts(metadata, extensions, message))
 }
 

@@ -5,9 +5,9 @@
 //! duplicate. A progress message is sent at least every five seconds, so that the client can resume from a
 //! recent revision and detect a dead stream.
 //!
-//! A slow client delays only its own stream: messages are built from an immutable image and the replicated
-//! history as HTTP/2 flow control allows. A watch that falls behind the retained history is cancelled with
-//! the oldest available revision.
+//! A slow client delays only its own stream: messages are built from a read-only state view (`Image`) and the
+//! replicated history as HTTP/2 flow control allows. A watch that falls behind the retained history is
+//! cancelled with the oldest available revision.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,23 +87,19 @@ fn state(image: Image, options: &WatchOptions) -> State {
     Box::new(resources.map(move |(_, resource)| existing(resource, &image)))
 }
 
-/// One watch stream.
 struct ChangeWatch {
     watcher: Watcher,
     replica: Replica,
     options: WatchOptions,
     /// The part of the initial state that has not been sent yet.
     state: Option<State>,
-    /// Whether the `synced` message has been sent.
     is_synced: bool,
-    /// When the last message went out.
     last_sent: Instant,
     stopping: CancellationToken,
     finished: bool,
 }
 
 impl ChangeWatch {
-    /// The next message; `None` after the last.
     async fn next(&mut self) -> Option<v1::WatchResponse> {
         if self.finished {
             return None;
@@ -147,12 +143,12 @@ impl ChangeWatch {
                 Err(why) => return cancelled(why),
             };
             let events = self.collect_events(&first);
-            let is_awaited = self
+            let is_progress_requested = self
                 .options
                 .notify_at
                 .is_some_and(|notify_at| self.watcher.next_revision() > notify_at);
             // Changes of unselected kinds need no message; the next progress message covers their revisions.
-            if !events.is_empty() || is_awaited || Instant::now() >= due {
+            if !events.is_empty() || is_progress_requested || Instant::now() >= due {
                 return self.message(events);
             }
         }
@@ -183,6 +179,7 @@ impl ChangeWatch {
 
     fn message(&self, events: Vec<v1::Event>) -> v1::WatchResponse {
         let revision = self.watcher.next_revision().0.saturating_sub(1);
+        // `is_abreast`: the watcher is exactly at the latest revision of this replica.
         let is_caught_up = self.state.is_none() && self.watcher.is_abreast();
         let contact = self.replica.leader_contact().filter(|_| is_caught_up);
         v1::WatchResponse {
@@ -197,7 +194,7 @@ impl ChangeWatch {
 
 fn cancelled(why: Cancelled) -> v1::WatchResponse {
     let compacted_below = match why {
-        Cancelled::Compacted { floor } => floor.0,
+        Cancelled::Compacted { floor: oldest_retained } => oldest_retained.0,
         Cancelled::Stopped => 0,
     };
     let cancelled = v1::WatchCancelled {
@@ -210,7 +207,6 @@ fn cancelled(why: Cancelled) -> v1::WatchResponse {
     }
 }
 
-/// The events of one message.
 #[derive(Default)]
 struct EventBatch {
     events: Vec<v1::Event>,
@@ -264,11 +260,11 @@ mod tests {
     #[test]
     fn messages_of_the_state_are_bounded_in_events_and_bytes() {
         let cases = [
-            ("nothing", 0, 1, vec![]),
-            ("a few", 3, 1, vec![3]),
-            ("many small ones", 2_500, 1, vec![1_024, 1_024, 452]),
-            ("large ones", 5, 600_000, vec![2, 2, 1]),
-            ("one that is larger than a message", 2, 3_000_000, vec![1, 1]),
+            ("no events", 0, 1, vec![]),
+            ("a few events", 3, 1, vec![3]),
+            ("many small events", 2_500, 1, vec![1_024, 1_024, 452]),
+            ("large events", 5, 600_000, vec![2, 2, 1]),
+            ("events larger than a message", 2, 3_000_000, vec![1, 1]),
         ];
         for (case, count, bytes, want) in cases {
             let mut state: State = Box::new(std::iter::repeat_n(event(bytes), count));

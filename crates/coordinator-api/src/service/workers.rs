@@ -49,7 +49,7 @@ impl v1::workers_server::Workers for Workers {
         page::check(query.page.as_ref()).map_err(status::malformed)?;
         let selector = worker_selector("worker", query.worker).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
-        let response = describe_response(&image, find(&image, &selector)?, query.page.as_ref());
+        let response = describe_response(&image, find_worker(&image, &selector)?, query.page.as_ref());
         let mut response = response.map_err(status::rejected)?;
         if let Some(info) = &mut response.worker {
             self.mark_suspect(info);
@@ -80,7 +80,7 @@ impl v1::workers_server::Workers for Workers {
         let to = worker_selector("to", query.to).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
         let items = selector.find(&image).map_err(status::rejected)?;
-        let to = find(&image, &to)?;
+        let to = find_worker(&image, &to)?;
         let work = select_item(&image, &items, to).map_err(status::malformed)?;
         let moved = self.try_move(&image, work, to, deadline).await?;
         let image = self.context.image(deadline).await?;
@@ -106,8 +106,8 @@ impl v1::workers_server::Workers for Workers {
 }
 
 impl Workers {
-    /// Marks a worker as suspect if its session has no stream. Workers keep their streams at the leader,
-    /// which also serves this request.
+    /// Marks a worker as suspect (possibly dead) if its session has no stream. Workers keep their streams at
+    /// the leader, which also serves this request.
     fn mark_suspect(&self, info: &mut v1::WorkerInfo) {
         let session = info.session.as_ref().map(|session| LeaseId(session.session_id));
         info.suspect = session.is_some_and(|session| !self.attachments.has(session));
@@ -126,7 +126,7 @@ impl Workers {
         deadline: Instant,
     ) -> Result<u64, Status> {
         let selector = worker_selector("worker", worker).map_err(status::malformed)?;
-        let worker = find(&self.context.image(deadline).await?, &selector)?;
+        let worker = find_worker(&self.context.image(deadline).await?, &selector)?;
         self.propose(WorkCommand::Drain { worker, draining }, deadline)
             .await?;
         Ok(worker.0)
@@ -140,14 +140,14 @@ impl Workers {
         to: WorkerId,
         deadline: Instant,
     ) -> Result<bool, Status> {
-        let holding = image.work_state(work);
-        if holding
+        let state = image.work_state(work);
+        if state
             .as_ref()
-            .is_some_and(|holding| holding.next.or(holding.holder) == Some(to))
+            .is_some_and(|state| state.next.or(state.holder) == Some(to))
         {
             return Ok(true);
         }
-        let from = holding.and_then(|holding| holding.holder);
+        let from = state.and_then(|state| state.holder);
         let command = WorkCommand::Move(WorkMove { work, from, to });
         let reply = self.propose(command, deadline).await?;
         Ok(matches!(
@@ -165,7 +165,7 @@ impl Workers {
 }
 
 /// Resolves a worker selector. The worker may have lost its session, but must still be in the state.
-fn find(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Status> {
+fn find_worker(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Status> {
     let id = selector.find(image).map_err(status::worker_lookup)?;
     match image.worker(id) {
         Some(_) => Ok(id),

@@ -4,9 +4,9 @@
 //! a flush, and each gets its response as soon as it is applied. With [`WRITES_IN_FLIGHT_MAX`] in flight,
 //! the server stops reading the stream, and HTTP/2 flow control blocks the client.
 //!
-//! A write that is malformed, is rejected or has an unknown outcome fails alone. If this replica is not the
-//! leader, the stream ends with a redirect, and the client must resend all writes that have no response.
-//! `grpc-timeout` applies to the stream; each write has a timeout of ten seconds.
+//! A write that is malformed, is rejected or has an unknown outcome fails without affecting the others. If
+//! this replica is not the leader, the stream ends with a redirect, and the client must resend all writes
+//! that have no response. `grpc-timeout` applies to the stream; each write has a timeout of ten seconds.
 
 use std::future::{poll_fn, ready};
 use std::pin::Pin;
@@ -26,7 +26,7 @@ use crate::convert::write::{StreamedWrite, streamed};
 use crate::limits::WRITES_IN_FLIGHT_MAX;
 use crate::status;
 
-/// How long a write is held while there is no leader.
+/// How long a write waits while there is no leader.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Writes(pub(super) ServiceContext);
@@ -121,7 +121,6 @@ async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteRes
     })
 }
 
-/// Why a write failed.
 enum WriteError {
     /// Only this write failed.
     Write(Status),

@@ -1,11 +1,11 @@
 //! Maps each session to its stream, and ends the stream as soon as the session is replaced, closed or
 //! expired.
 //!
-//! A broken stream marks its session as suspect only if all of these hold:
+//! A broken stream marks its session as suspect (it expires soon unless it is resumed) only if:
 //!
 //! - The session has no newer stream, so a worker that has already reconnected is not affected.
 //! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
-//! - The server did not close the connection for silence. That worker may just be slow, and keeps its TTL.
+//! - The server did not close the connection as unresponsive. Such a worker may be slow, and keeps its TTL.
 //!
 //! Each change set is read once for all streams, and also feeds [`super::pending_updates`]. There is at most
 //! one entry for each open stream.
@@ -35,11 +35,11 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// still unknown then, the connection is alive and the client cancelled only this stream.
 const CONNECTION_END_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Keepalives are processed in batches at this interval, so that one read barrier covers many of them, which
-/// saves CPU. A request that follows a keepalive on the same stream waits as well.
+/// Keepalives are processed in batches at this interval, so that one ReadIndex round covers many of them,
+/// which saves CPU. A request that follows a keepalive on the same stream waits as well.
 const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How many assignment messages are built concurrently. Each reads hundreds of rows, and after a leader
+/// How many assignment messages are built concurrently. Each reads hundreds of records, and after a leader
 /// change all workers may need one. Without this limit, they would delay Raft's messages for seconds and
 /// cause another election.
 const CONCURRENT_UPDATES_MAX: usize = 1;
@@ -76,12 +76,10 @@ pub(crate) struct Attachment {
     pub(crate) session: LeaseId,
     pub(crate) epoch: Epoch,
     stream_id: u64,
-    /// Cancelled when the session ends.
     pub(crate) session_ended: CancellationToken,
 }
 
 impl Attachments {
-    /// Checks of broken streams are spawned on `tasks`.
     pub(crate) fn new(tasks: TaskTracker) -> Self {
         Self {
             state: Mutex::default(),
@@ -92,7 +90,6 @@ impl Attachments {
         }
     }
 
-    /// Waits for the next keepalive batch.
     pub(super) async fn next_keepalive_batch(&self) {
         let batches = self.started.elapsed().as_millis() / KEEPALIVE_BATCH_INTERVAL.as_millis();
         let batches = u32::try_from(batches).unwrap_or(u32::MAX);
@@ -121,7 +118,6 @@ impl Attachments {
         }
     }
 
-    /// Whether the session has an open stream.
     pub(crate) fn has(&self, session: LeaseId) -> bool {
         self.lock().streams.contains_key(&session)
     }
@@ -137,9 +133,9 @@ impl Attachments {
         }
     }
 
-    /// Ends the streams of sessions that are no longer live. The image is taken after the list of streams. A
-    /// session is in the state before it is attached, so one that is missing from the image has ended, and is
-    /// not just new.
+    /// Ends the streams of sessions that are no longer live. The state view (`image`) is taken after the
+    /// streams are listed. A session is committed before it is attached, so a session that is missing from
+    /// the view has ended and is not just new.
     fn end_dead_sessions(&self, image: impl FnOnce() -> Option<Image>) {
         let streams: Vec<_> = self
             .lock()
@@ -163,6 +159,7 @@ impl Attachments {
     }
 
     async fn watch_state_forever(&self, replica: &Replica) {
+        // `waiting` says why the replica is not in a cluster yet, and is empty once it is.
         if replica.waiting().wait_for(String::is_empty).await.is_err() {
             return;
         }
@@ -219,9 +216,9 @@ impl Attachments {
 
 /// Finds each worker's last relevant change in the history that `image` retains.
 async fn recent_history(image: &Image) -> RecentHistory {
-    let floor = image.history_floor();
+    let oldest_retained = image.history_floor();
     let mut last = BTreeMap::new();
-    for set in image.history(floor).into_iter().flatten() {
+    for set in image.history(oldest_retained).into_iter().flatten() {
         for change in &set.changes {
             let affected = image.worker_updates(change).into_iter();
             last.extend(affected.map(|(worker, _)| (worker, set.revision)));
@@ -230,12 +227,11 @@ async fn recent_history(image: &Image) -> RecentHistory {
         yield_now().await;
     }
     RecentHistory {
-        after: Revision(floor.0.saturating_sub(1)),
+        after: Revision(oldest_retained.0.saturating_sub(1)),
         last,
     }
 }
 
-/// The session that a change ends.
 fn ended_session(change: &Change) -> Option<LeaseId> {
     if change.kind() != Some(ResourceKind::Session) || change.after.is_some() {
         return None;
@@ -304,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    const S: LeaseId = LeaseId(7);
+    const SESSION: LeaseId = LeaseId(7);
 
     #[tokio::test(start_paused = true)]
     async fn worker_has_left_only_if_it_closed_the_stream_or_connection() {
@@ -335,12 +331,12 @@ mod tests {
     #[test]
     fn old_stream_does_not_detach_a_reattached_session() {
         let attachments = Arc::new(Attachments::new(TaskTracker::new()));
-        let old = attachments.attach(S, Epoch(1));
-        let new = attachments.attach(S, Epoch(1));
-        assert!(!old.detach(), "it is on the new stream");
-        assert!(attachments.has(S));
+        let old = attachments.attach(SESSION, Epoch(1));
+        let new = attachments.attach(SESSION, Epoch(1));
+        assert!(!old.detach(), "the session has moved to the new stream");
+        assert!(attachments.has(SESSION));
         assert!(new.detach());
-        assert!(!attachments.has(S));
+        assert!(!attachments.has(SESSION));
         assert!(!new.detach(), "already detached");
         assert!(attachments.lock().streams.is_empty());
     }
@@ -348,7 +344,7 @@ mod tests {
     #[test]
     fn dropping_an_attachment_detaches_it() {
         let attachments = Arc::new(Attachments::new(TaskTracker::new()));
-        drop(attachments.attach(S, Epoch(1)));
+        drop(attachments.attach(SESSION, Epoch(1)));
         assert!(attachments.lock().streams.is_empty());
     }
 
@@ -356,10 +352,10 @@ mod tests {
     fn ending_a_session_cancels_only_its_own_stream() {
         let attachments = Arc::new(Attachments::new(TaskTracker::new()));
         let (one, other) = (
-            attachments.attach(S, Epoch(1)),
+            attachments.attach(SESSION, Epoch(1)),
             attachments.attach(LeaseId(8), Epoch(2)),
         );
-        attachments.end(S);
+        attachments.end(SESSION);
         attachments.end(LeaseId(9));
         assert_eq!(
             (
@@ -371,7 +367,7 @@ mod tests {
         attachments.end_dead_sessions(|| Some(Machine::genesis().image()));
         assert!(
             other.session_ended.is_cancelled(),
-            "no session is in an empty state"
+            "an empty state has no live sessions"
         );
     }
 }

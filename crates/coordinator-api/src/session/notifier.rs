@@ -1,7 +1,7 @@
-//! Sends one worker its assignments and shard views.
+//! Sends one worker its assignments and shard views (which node serves each segment of a shard).
 //!
-//! All messages up to a revision come from one image. A segment that has moved or was replaced is released
-//! only after the leaders of its shard report that they search the new location, so searches see no gap.
+//! All messages up to a revision come from one state view (`Image`). A moved or replaced segment is released
+//! only after its shard leaders confirm the new location, so that no search misses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +22,6 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A deferred release is sent after this long, even if the shard leaders have not confirmed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Produces the update messages of one worker.
 #[derive(Debug)]
 pub(crate) struct Notifier {
     subscription: Subscription,
@@ -49,8 +48,8 @@ struct DeferredRelease {
 }
 
 impl DeferredReleases {
-    /// Returns whether to withhold the release of `assignment`, because a shard leader may still search it
-    /// here.
+    /// Returns whether to withhold the release of `assignment`, because a shard leader may still search the
+    /// segment on this worker.
     fn defer_release(
         &mut self,
         subscription: &Subscription,
@@ -67,7 +66,7 @@ impl DeferredReleases {
             return true;
         }
         let leaders = match work {
-            Work::QuerySegment { .. } if is_served(image, subscription.worker(), assignment) => {
+            Work::QuerySegment { .. } if is_held_in_session(image, subscription.worker(), assignment) => {
                 image.shard_of(work).map(|shard| image.leaders(shard))
             }
             _ => None,
@@ -96,8 +95,7 @@ impl DeferredReleases {
     }
 }
 
-/// Whether the worker holds the assignment in its current session.
-fn is_served(image: &Image, worker: WorkerId, assignment: &Assignment) -> bool {
+fn is_held_in_session(image: &Image, worker: WorkerId, assignment: &Assignment) -> bool {
     let session = image
         .worker(worker)
         .and_then(|worker| image.session(worker.session?));

@@ -1,9 +1,9 @@
 //! Tracks which changes each worker has not been sent yet.
 //!
 //! A subscriber gets every change since the revision that it knows, or the full state if that revision is too
-//! old. It takes the changed keys together with one image, and reads the values from that image, so an update
-//! is consistent and never out of date. A slow worker costs a bounded set of keys and blocks no other. After
-//! a leader change, a worker that is up to date costs one map lookup.
+//! old. It takes the changed keys together with one read-only state view (`Image`), and reads the values from
+//! it, so an update is consistent and never out of date. A slow worker costs a bounded set of keys and blocks
+//! no other worker. After a leader change, a worker that is up to date costs one map lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -43,8 +43,8 @@ struct TrackedRevisions {
     after: Revision,
     /// The last recorded revision.
     until: Revision,
-    /// The state at `until`. Updates may hold it for seconds, so its history is stripped: retaining that
-    /// would cost many times more memory than the other changes in that time.
+    /// The state at `until`. Updates may hold it for seconds, so its watch history is stripped, which would
+    /// otherwise keep far more memory alive than the rest of the old state.
     image: Image,
     /// The revision of each worker's last change.
     last: BTreeMap<WorkerId, Revision>,
@@ -68,9 +68,7 @@ struct WorkerBacklog {
     wake: Arc<Notify>,
     /// No update is built from a state older than this revision.
     from: Revision,
-    /// The worker needs the full state.
     full_state: bool,
-    /// The keys that have changed.
     changes: BTreeSet<WorkerUpdate>,
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
@@ -81,12 +79,10 @@ struct WorkerBacklog {
     view_progress: ViewProgress,
 }
 
-/// Tracks which shard views a worker has been sent and has applied.
 #[derive(Debug, Default)]
 struct ViewProgress {
-    /// An update is being sent.
     is_sending: bool,
-    /// The revision of the last views that were sent.
+    /// The revision of the last shard views (segment locations) that were sent.
     sent: Revision,
     /// The revision of the last views that the worker acknowledged.
     acknowledged: Revision,
@@ -104,10 +100,8 @@ pub(crate) struct Subscription {
 /// The changes to send to a worker now, and the image to read them from.
 #[derive(Debug)]
 pub(crate) struct Update {
-    /// Whether to send the full state instead of only the changes.
     pub(crate) full_state: bool,
     pub(crate) changes: BTreeSet<WorkerUpdate>,
-    /// The state to read the values from.
     pub(crate) image: Image,
     /// The update brings the worker up to this revision.
     pub(crate) until: Revision,
@@ -196,7 +190,7 @@ impl PendingUpdates {
         let Some(tracked) = tracked else {
             return;
         };
-        let floor = image.history_floor();
+        let oldest_retained = image.history_floor();
         (tracked.until, tracked.image) = (until, image.without_history());
         for (revision, worker, change) in changes {
             tracked.last.insert(worker, revision);
@@ -208,9 +202,10 @@ impl PendingUpdates {
             tracked.last.clear();
             tracked.after = tracked.until;
         }
-        // A replica that starts now has history only from `floor`. If it becomes the leader, every worker
-        // with an older revision needs the full state. Avoid that by advancing the revisions of idle workers.
-        if floor > tracked.refreshed {
+        // A replica that starts now has history only from `oldest_retained`. If it becomes the leader, every
+        // worker with an older revision needs the full state. Avoid that by advancing the revisions of idle
+        // workers.
+        if oldest_retained > tracked.refreshed {
             tracked.refreshed = tracked.until;
             subscriptions
                 .values_mut()

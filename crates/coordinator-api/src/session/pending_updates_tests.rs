@@ -7,7 +7,7 @@ use quorate_types::limits::{PROPERTY_VALUE_BYTES_MAX, WATCH_HISTORY_BYTES};
 
 use super::*;
 
-const W: WorkerId = WorkerId(7);
+const WORKER: WorkerId = WorkerId(7);
 const OTHER: WorkerId = WorkerId(8);
 
 fn channel(shard: u32) -> Work {
@@ -58,26 +58,26 @@ fn next_update(subscription: &Subscription) -> Option<(Option<Vec<u32>>, u64)> {
 #[test]
 fn only_a_worker_that_missed_changes_gets_the_full_state() {
     let updates = tracking_from(10);
-    change(&updates, 20, W, [1]);
+    change(&updates, 20, WORKER, [1]);
     change(&updates, 30, OTHER, [2]);
     let full = Some((None, 30));
-    let nothing = Some((Some(vec![]), 30));
+    let no_changes = Some((Some(vec![]), 30));
     let cases = [
         ("a new session", 0, full.clone()),
         ("before tracking started", 9, full.clone()),
         ("before its last change", 19, full),
-        ("after it", 20, nothing.clone()),
-        ("ahead of this replica", 31, nothing),
+        ("at its last change", 20, no_changes.clone()),
+        ("ahead of this replica", 31, no_changes),
     ];
     for (name, known_revision, want) in cases {
-        let subscription = updates.subscribe(W, Revision(known_revision), Revision(0));
+        let subscription = updates.subscribe(WORKER, Revision(known_revision), Revision(0));
         assert_eq!(next_update(&subscription), want, "{name}");
-        assert_eq!(next_update(&subscription), None, "{name}: once");
+        assert_eq!(next_update(&subscription), None, "{name}: no second update");
     }
-    let early = Arc::new(PendingUpdates::default());
-    let subscription = early.subscribe(W, Revision(5), Revision(0));
-    assert_eq!(next_update(&subscription), None, "nothing is known yet");
-    early.begin(image(), Revision(6), empty_history(6));
+    let not_tracking = Arc::new(PendingUpdates::default());
+    let subscription = not_tracking.subscribe(WORKER, Revision(5), Revision(0));
+    assert_eq!(next_update(&subscription), None, "tracking has not begun");
+    not_tracking.begin(image(), Revision(6), empty_history(6));
     assert_eq!(next_update(&subscription), Some((None, 6)));
 }
 
@@ -86,14 +86,14 @@ fn history_from_before_tracking_began_is_used() {
     let updates = Arc::new(PendingUpdates::default());
     let history = RecentHistory {
         after: Revision(3),
-        last: BTreeMap::from([(W, Revision(5))]),
+        last: BTreeMap::from([(WORKER, Revision(5))]),
     };
     updates.begin(image(), Revision(10), history);
-    let (full, nothing) = (Some((None, 10)), Some((Some(vec![]), 10)));
+    let (full, no_changes) = (Some((None, 10)), Some((Some(vec![]), 10)));
     let cases = [
-        ("at its last change", W, 5, nothing.clone()),
-        ("before its last change", W, 4, full.clone()),
-        ("at the start of the history", OTHER, 3, nothing),
+        ("at its last change", WORKER, 5, no_changes.clone()),
+        ("before its last change", WORKER, 4, full.clone()),
+        ("at the start of the history", OTHER, 3, no_changes),
         ("before the start of the history", OTHER, 2, full),
     ];
     for (name, worker, known_revision, want) in cases {
@@ -131,10 +131,10 @@ fn image_with_compacted_history() -> Image {
 #[test]
 fn idle_worker_gets_a_new_revision_when_history_is_compacted() {
     let image = image_with_compacted_history();
-    let (floor, now) = (image.history_floor(), image.revision());
-    let updates = tracking_from(floor.0 - 1);
-    let subscription = updates.subscribe(W, Revision(floor.0 - 1), Revision(0));
-    assert_eq!(next_update(&subscription), Some((Some(vec![]), floor.0 - 1)));
+    let (oldest, now) = (image.history_floor(), image.revision());
+    let updates = tracking_from(oldest.0 - 1);
+    let subscription = updates.subscribe(WORKER, Revision(oldest.0 - 1), Revision(0));
+    assert_eq!(next_update(&subscription), Some((Some(vec![]), oldest.0 - 1)));
     updates.record(Vec::new(), image.clone(), now);
     assert_eq!(
         next_update(&subscription),
@@ -142,19 +142,19 @@ fn idle_worker_gets_a_new_revision_when_history_is_compacted() {
         "a replica that starts now has no earlier history"
     );
     updates.record(Vec::new(), image, now.next());
-    assert_eq!(next_update(&subscription), None, "once");
+    assert_eq!(next_update(&subscription), None, "the revision is sent only once");
 }
 
 #[test]
 fn backlog_overflows_into_a_full_update() {
     let updates = tracking_from(1);
-    let subscription = updates.subscribe(W, Revision(1), Revision(0));
+    let subscription = updates.subscribe(WORKER, Revision(1), Revision(0));
     assert_eq!(next_update(&subscription), Some((Some(vec![]), 1)));
-    change(&updates, 2, W, [3, 1]);
+    change(&updates, 2, WORKER, [3, 1]);
     change(&updates, 3, OTHER, [7]);
-    change(&updates, 4, W, [1, 2]);
+    change(&updates, 4, WORKER, [1, 2]);
     assert_eq!(next_update(&subscription), Some((Some(vec![1, 2, 3]), 4)));
-    change(&updates, 5, W, 0..=4_096);
+    change(&updates, 5, WORKER, 0..=4_096);
     assert_eq!(next_update(&subscription), Some((None, 5)));
     assert_eq!(next_update(&subscription), None);
 }
@@ -162,13 +162,13 @@ fn backlog_overflows_into_a_full_update() {
 #[test]
 fn update_is_never_older_than_the_workers_own_writes() {
     let updates = tracking_from(1);
-    let subscription = updates.subscribe(W, Revision(1), Revision(2));
-    assert_eq!(next_update(&subscription), None, "its session is not in it yet");
+    let subscription = updates.subscribe(WORKER, Revision(1), Revision(2));
+    assert_eq!(next_update(&subscription), None, "the state predates the session");
     change(&updates, 2, OTHER, [1]);
     assert_eq!(next_update(&subscription), Some((Some(vec![]), 2)));
     subscription.resend([channel(3)], Revision(4));
-    change(&updates, 3, W, [1]);
-    assert_eq!(next_update(&subscription), None, "its report is not in it yet");
+    change(&updates, 3, WORKER, [1]);
+    assert_eq!(next_update(&subscription), None, "the state predates the report");
     change(&updates, 4, OTHER, [1]);
     assert_eq!(next_update(&subscription), Some((Some(vec![1, 3]), 4)));
 }
@@ -176,8 +176,8 @@ fn update_is_never_older_than_the_workers_own_writes() {
 #[test]
 fn new_subscription_replaces_the_old_one() {
     let updates = tracking_from(1);
-    let old = updates.subscribe(W, Revision(0), Revision(0));
-    let new = updates.subscribe(W, Revision(0), Revision(0));
+    let old = updates.subscribe(WORKER, Revision(0), Revision(0));
+    let new = updates.subscribe(WORKER, Revision(0), Revision(0));
     assert!(old.take().is_none());
     drop(old);
     assert!(new.take().is_some());
@@ -189,17 +189,17 @@ fn new_subscription_replaces_the_old_one() {
 fn shard_leader_is_current_once_it_acknowledges_its_views() {
     let updates = tracking_from(1);
     let node = updates.subscribe(OTHER, Revision(1), Revision(0));
-    let has_applied = |since| node.have_applied(&[W], Revision(since));
+    let has_applied = |since| node.have_applied(&[WORKER], Revision(since));
     assert!(has_applied(9), "there is no such worker");
-    let leader = updates.subscribe(W, Revision(1), Revision(0));
+    let leader = updates.subscribe(WORKER, Revision(1), Revision(0));
     assert!(
         has_applied(1) && !has_applied(2),
-        "it is at the revision from which it resumed"
+        "the shard leader is at the revision from which it resumed"
     );
     assert!(next_update(&leader).is_some());
     change(&updates, 5, OTHER, [1]);
     assert!(has_applied(5), "the change does not affect the leader");
-    change(&updates, 6, W, [1]);
+    change(&updates, 6, WORKER, [1]);
     assert!(!has_applied(6), "the update is pending");
     let update = leader.take().expect("an update");
     assert!(!has_applied(6), "the update is being sent");
@@ -207,6 +207,6 @@ fn shard_leader_is_current_once_it_acknowledges_its_views() {
     assert!(!has_applied(6), "the update is not acknowledged");
     leader.acknowledge_view(Revision(99));
     assert!(has_applied(6));
-    change(&updates, 7, W, [1]);
+    change(&updates, 7, WORKER, [1]);
     assert!(has_applied(6) && !has_applied(7));
 }

@@ -1,9 +1,9 @@
-//! One worker's stream, from its first request to its end.
+//! Serves one worker's session stream: opening, keepalives, reports, assignment updates and closing.
 //!
-//! A keepalive is acknowledged only after a read barrier confirms the renewal. An election or a short
+//! A keepalive is acknowledged only after a ReadIndex round confirms the renewal. An election or a short
 //! partition delays the response, and never ends the session. If another replica leads, the stream ends with
-//! a redirect. An orderly end never marks the session as suspect. Reports are committed before they are
-//! acknowledged.
+//! a redirect. An orderly end never marks the session as suspect, which would expire it unless the worker
+//! resumed it soon. Reports are acknowledged once committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +37,8 @@ use crate::status;
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one attempt to open, renew or close a session, or to commit a command.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay between retries after a transient error. There is no notification for what they wait for: a new
-/// leader that is about to start serving, or an expiry that is being committed.
+/// The delay between retries after a transient error. Retries poll, because nothing signals that a new leader
+/// has started serving or that an expiry has been committed.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The server side of one `Sessions.Attach` call.
@@ -61,22 +61,18 @@ enum Phase {
     Finished,
 }
 
-/// The event that woke an open stream.
 enum Wakeup {
     Request(Result<Option<v1::AttachRequest>, Status>),
     /// An update is ready. The permit is held while the message is built.
     Update(Option<OwnedSemaphorePermit>),
 }
 
-/// What a stream does next.
 enum Next {
     Send(ResponseKind),
-    /// There is nothing to send yet.
     Wait,
     /// Send this message and end the stream.
     Last(v1::SessionClosed),
     Fail(Status),
-    /// The stream broke.
     Broken,
 }
 
@@ -96,7 +92,6 @@ impl AttachStream {
         }
     }
 
-    /// The next message; `None` after the last.
     pub(crate) async fn next(&mut self) -> Option<Result<v1::AttachResponse, Status>> {
         let next = loop {
             let next = match &self.phase {
@@ -325,7 +320,6 @@ impl AttachStream {
         }
     }
 
-    /// Builds the worker's next update message.
     fn send_update(&mut self) -> Next {
         let Phase::Open(SessionGuard {
             notifier: Some(notifier),
@@ -339,7 +333,6 @@ impl AttachStream {
         })
     }
 
-    /// Records that the worker has applied the shard views at this revision.
     fn acknowledge_view(&self, view: u64) -> Next {
         match self.notifier("seen") {
             Ok(notifier) => {
@@ -389,8 +382,8 @@ impl AttachStream {
             Ok(Ok(WorkReply::Reported { stale })) => {
                 // The worker ignores updates to these items until its report is acknowledged, so send them
                 // again.
-                if let Ok(stale) = self.context.replica().read_stale() {
-                    notifier.resend(finished, stale.image.revision());
+                if let Ok(local) = self.context.replica().read_stale() {
+                    notifier.resend(finished, local.image.revision());
                 }
                 let number = report.number;
                 Next::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
@@ -415,7 +408,7 @@ impl AttachStream {
             // This kind of worker, or this cluster's release, has no assignments, so the worker is already
             // drained.
             Ok(Err(_)) => Next::Send(ResponseKind::Assignments(v1::Assignments {
-                anew: true,
+                anew: true, // The (empty) list replaces all assignments.
                 revision: 1,
                 draining,
                 ..Default::default()

@@ -1,7 +1,7 @@
 //! Splits one update of a worker into messages of bounded size.
 //!
-//! Assignments come first, then the views of the shards that the worker leads. A new shard leader gets the
-//! whole view.
+//! Assignments come first, then a view (the location of each segment) of each shard that the worker leads. A
+//! new shard leader gets the whole view.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,6 @@ use quorate_types::Revision;
 use super::pending_updates::Update;
 use crate::convert::{assignment, shard_view};
 
-/// The maximum number of work items in one message.
 const ITEMS_PER_MESSAGE: usize = 256;
 /// The maximum number of segments read for one message. Reading them blocks a thread for a few milliseconds.
 const SEGMENTS_PER_MESSAGE: usize = 256;
@@ -69,7 +68,6 @@ impl UpdateBatch {
         }
     }
 
-    /// The revision of the update's image.
     pub(super) fn until(&self) -> Revision {
         self.until
     }
@@ -79,7 +77,6 @@ impl UpdateBatch {
         no_items && self.shards.is_empty() && self.changes.is_empty()
     }
 
-    /// Whether any message so far included a shard view.
     pub(super) fn has_views(&self) -> bool {
         self.has_views
     }
@@ -117,7 +114,7 @@ impl UpdateBatch {
         let image = &self.image;
         match &mut self.items {
             WorkItems::All { after } => {
-                message.anew = after.is_none();
+                message.anew = after.is_none(); // Starts a full list, which replaces the old list.
                 let mut remaining = image.assignments_after(self.worker, *after);
                 for mut assigned in remaining.by_ref().take(ITEMS_PER_MESSAGE) {
                     *after = Some(assigned.work);

@@ -18,7 +18,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, soon, trailer};
+use crate::cluster::{Cluster, with_timeout, trailer};
 use crate::login::enable_auth;
 
 /// Who may call an RPC.
@@ -141,16 +141,16 @@ const TABLE: &[(Access, &str, &str)] = &[
     (Access::Coordinator, "quorate.v1.Writes", "Write"),
 ];
 
-fn listed() -> Vec<(String, Access)> {
-    let mut listed = Vec::new();
+fn listed_rpcs() -> Vec<(String, Access)> {
+    let mut listed_rpcs = Vec::new();
     for (access, service, methods) in TABLE {
-        listed.extend(
+        listed_rpcs.extend(
             methods
                 .split_whitespace()
                 .map(|method| (format!("/{service}/{method}"), *access)),
         );
     }
-    listed
+    listed_rpcs
 }
 
 /// An empty message, except where the request is validated before it is authorised.
@@ -221,8 +221,8 @@ async fn call(channel: Channel, path: &str, access: Access) -> Result<(), Status
 
 async fn check_all(cluster: &Cluster, is_open: impl Fn(Access) -> bool) {
     let channel = cluster.channel(0);
-    for (path, access) in listed() {
-        let result = soon(call(channel.clone(), &path, access)).await;
+    for (path, access) in listed_rpcs() {
+        let result = with_timeout(call(channel.clone(), &path, access)).await;
         let is_expected = match &result {
             Ok(()) => is_open(access),
             Err(status) if access == Access::Etcd => status.message().ends_with("user name is empty"),
@@ -262,13 +262,13 @@ fn the_table_lists_every_rpc_once() {
             }
         }
     }
-    let paths: BTreeSet<String> = listed().into_iter().map(|(path, _)| path).collect();
+    let paths: BTreeSet<String> = listed_rpcs().into_iter().map(|(path, _)| path).collect();
     let different: Vec<_> = declared.symmetric_difference(&paths).collect();
     assert!(
         different.is_empty(),
         "decide who may call these, and update the table: {different:?}"
     );
-    assert_eq!(paths.len(), listed().len());
+    assert_eq!(paths.len(), listed_rpcs().len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,5 @@
 //! Assignments on workers' streams: delivery, reports and handover, through the client's workers and through
-//! raw streams.
+//! raw streams. An update with `anew` set replaces the worker's whole list of assignments.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -68,7 +68,7 @@ fn data_node(client: &Client, name: &'static str, held: &HeldChannels) -> Worker
         })
 }
 
-async fn collections(client: &Client, count: usize) {
+async fn create_collections(client: &Client, count: usize) {
     for number in 0..count {
         let request = v1::CreateCollectionRequest {
             shards: 2,
@@ -79,7 +79,7 @@ async fn collections(client: &Client, count: usize) {
 }
 
 async fn wait_until_holds(held: &HeldChannels, worker: &str, channels: usize) {
-    until_true(&format!("{worker} has {channels}"), || {
+    until_true(&format!("{worker} has {channels} channels"), || {
         held.count(worker) == channels
     })
     .await;
@@ -91,29 +91,29 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     cluster.settled().await;
     let client = cluster.client();
     let held = HeldChannels::default();
-    let one = data_node(&client, "d1", &held).start().await.unwrap();
-    let two = data_node(&client, "d2", &held).start().await.unwrap();
-    collections(&client, 4).await;
+    let d1 = data_node(&client, "d1", &held).start().await.unwrap();
+    let d2 = data_node(&client, "d2", &held).start().await.unwrap();
+    create_collections(&client, 4).await;
     wait_until_holds(&held, "d1", 4).await;
     wait_until_holds(&held, "d2", 4).await;
 
     // A leader change moves and reloads nothing, and the new leader assigns the new channels.
     cluster.transfer().await;
-    collections(&client, 5).await;
+    create_collections(&client, 5).await;
     wait_until_holds(&held, "d1", 5).await;
     wait_until_holds(&held, "d2", 5).await;
     assert_eq!(held.assignment_count(), 10);
-    assert_eq!(*one.state().borrow(), WorkerState::Ready);
+    assert_eq!(*d1.state().borrow(), WorkerState::Ready);
 
     // A crash: the worker's handlers stop without releasing anything.
     held.clear("d1");
-    drop(one);
+    drop(d1);
     wait_until_holds(&held, "d2", 10).await;
 
     // A drain: no channel is held by two workers at once, and none remains.
-    let one = data_node(&client, "d1", &held).start().await.unwrap();
-    let mut states = two.state();
-    let drained = tokio::spawn(two.drain(Duration::from_secs(60)));
+    let d1 = data_node(&client, "d1", &held).start().await.unwrap();
+    let mut states = d2.state();
+    let drained = tokio::spawn(d2.drain(Duration::from_secs(60)));
     states
         .wait_for(|state| *state == WorkerState::Draining)
         .await
@@ -121,9 +121,9 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     assert_eq!(drained.await.unwrap().unwrap(), 0);
     assert_eq!(held.count("d2"), 0);
     // The last moves may still be in flight.
-    until_true("d1 holds 10", || one.held().len() == 10).await;
+    until_true("d1 holds 10 channels", || d1.held().len() == 10).await;
     assert_eq!(held.count("d1"), 10);
-    one.close().await.unwrap();
+    d1.close().await.unwrap();
     client.close().await;
     cluster.stop().await;
 }
@@ -159,11 +159,11 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
             .map(|holding| holding.failure)
             .filter(|failure| !failure.is_empty())
     };
-    assert_eq!(until("it has failed", failure).await, "out of memory");
-    until_true("it is held", || worker.held().len() == 1).await;
+    assert_eq!(until("the assignment has failed", failure).await, "out of memory");
+    until_true("the channel is held", || worker.held().len() == 1).await;
     assert_eq!(*tries.lock().unwrap(), 3);
     assert!(worker.lost(worker.held()[0].work.as_ref().unwrap(), "the disk is gone"));
-    until_true("it is held again", || {
+    until_true("the channel is held again", || {
         *tries.lock().unwrap() == 4 && worker.held().len() == 1
     })
     .await;
@@ -200,9 +200,9 @@ impl SessionStream {
         }
     }
 
-    async fn report(&mut self, number: u64, work: &v1::Work, said: ReportedState) {
-        let (work, said) = (Some(*work), Some(said));
-        let reports = vec![v1::WorkReport { work, said }];
+    async fn report(&mut self, number: u64, work: &v1::Work, state: ReportedState) {
+        let (work, state) = (Some(*work), Some(state));
+        let reports = vec![v1::WorkReport { work, said: state }];
         self.send(RequestKind::Report(v1::ReportWork { number, reports }))
             .await;
     }
@@ -254,9 +254,9 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     });
     let mut stream = SessionStream::open(&cluster, 0, resumed).await;
     assert!(stream.opened().await.resumed);
-    let nothing = stream.next_update().await;
-    assert_eq!((nothing.anew, nothing.assignments.len()), (false, 0));
-    assert!(nothing.revision >= update.revision);
+    let empty_update = stream.next_update().await;
+    assert_eq!((empty_update.anew, empty_update.assignments.len()), (false, 0));
+    assert!(empty_update.revision >= update.revision);
 
     let drop = v1::DropCollectionRequest {
         name: "c0".to_owned(),
@@ -271,7 +271,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     assert_eq!(stream.reported(2).await, [0; 0]);
     assert_eq!(stream.next_update().await.gone, [work]);
     stream.report(3, &work, ReportedState::Held(0)).await;
-    assert_eq!(stream.reported(3).await, [0], "it came too late");
+    assert_eq!(stream.reported(3).await, [0], "the report at index 0 is stale");
 
     stream
         .send(RequestKind::Drain(v1::DrainWorker { draining: true }))
@@ -296,10 +296,10 @@ async fn reports_of_a_replaced_worker_are_rejected() {
     // To the cluster it is the same worker: its assignment stays, and must be confirmed again.
     assert_eq!(new.next_update().await.assignments[0].work, Some(work));
     // The old stream may end before the report arrives.
-    let (work, said) = (Some(work), Some(ReportedState::Held(0)));
+    let (work, state) = (Some(work), Some(ReportedState::Held(0)));
     let report = v1::ReportWork {
         number: 1,
-        reports: vec![v1::WorkReport { work, said }],
+        reports: vec![v1::WorkReport { work, said: state }],
     };
     let request = v1::AttachRequest {
         kind: Some(RequestKind::Report(report)),
@@ -320,7 +320,7 @@ async fn reports_of_a_replaced_worker_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proxy_gets_no_assignments_and_a_session_that_takes_none_cannot_report() {
+async fn a_proxy_gets_no_assignments_and_a_session_without_takes_work_cannot_report() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let mut proxy =
@@ -332,7 +332,7 @@ async fn a_proxy_gets_no_assignments_and_a_session_that_takes_none_cannot_report
         .await;
     assert!(
         proxy.next_update().await.draining,
-        "it has no assignments to move"
+        "a proxy has no assignments to move"
     );
 
     let cases = [
@@ -365,15 +365,15 @@ async fn a_worker_is_suspect_until_it_resumes_at_the_new_leader() {
         let workers = client.workers();
         let listed = workers.list_workers(v1::ListWorkersRequest::default()).await;
         let listed = listed.unwrap().workers;
-        let one = &listed[0];
+        let info = &listed[0];
         let worker = Some(v1::WhichWorker {
-            worker_id: one.worker_id,
+            worker_id: info.worker_id,
             ..Default::default()
         });
         let described = workers.describe_worker(v1::DescribeWorkerRequest { worker, page: None });
         let described = described.await.unwrap().worker.unwrap();
-        assert_eq!(described.suspect, one.suspect);
-        one.suspect
+        assert_eq!(described.suspect, info.suspect);
+        info.suspect
     };
     let leader = cluster.leader().await;
     let mut old = SessionStream::open(&cluster, leader, data_node_session()).await;

@@ -1,4 +1,4 @@
-//! Every call of the catalog, through the client.
+//! Tests every catalog call through the Rust client.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,6 @@ async fn round_trip(client: Client) {
         })
     ));
 
-    // Drop everything again.
     let root = client.root();
     let drop = |name: &str| v1::DropCollectionRequest {
         name: n(name),
@@ -264,6 +263,7 @@ async fn partitions(client: &Client) {
         .unwrap();
     let names: Vec<&str> = listed.iter().map(|partition| partition.name.as_str()).collect();
     assert_eq!(names, ["_default", "p1"]);
+    // The default partition cannot be dropped.
     assert_eq!(reason(drop("_default").await), v1::Reason::PartitionFixed);
     assert!(drop("p1").await.unwrap().existed);
     assert!(!drop("p1").await.unwrap().existed);
@@ -332,9 +332,9 @@ async fn aliases(client: &Client, novels: u64) {
         plays
     );
 
-    for (of, want) in [("plays", 1), ("novels", 0), ("", 1)] {
-        let listed: Vec<v1::Alias> = root.list_aliases_all("db", of).try_collect().await.unwrap();
-        assert_eq!(listed.len(), want, "aliases of {of:?}");
+    for (target, want) in [("plays", 1), ("novels", 0), ("", 1)] {
+        let listed: Vec<v1::Alias> = root.list_aliases_all("db", target).try_collect().await.unwrap();
+        assert_eq!(listed.len(), want, "aliases of {target:?}");
     }
     let drop = v1::DropAliasRequest {
         database: n("db"),
@@ -399,7 +399,7 @@ async fn a_long_listing_is_paged_and_a_page_of_huge_rows_ends_early() {
     assert_eq!(
         first.collections.len(),
         16,
-        "sixteen of them are above sixteen megabytes"
+        "the page ends once 16 collections exceed its limit of 16 MiB"
     );
     assert!(!first.next_token.is_empty());
     assert_eq!(reason(list(1_001, "").await), v1::Reason::InvalidParameter);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_api::v1;
 use quorate_client::{Catalog, CatalogCollection, Client, Worker};
 
-use crate::cluster::{Cluster, collection, soon, until};
+use crate::cluster::{Cluster, collection, with_timeout, until};
 
 async fn query_node(client: &Client, name: &str) -> Worker {
     let worker = Worker::builder(client, v1::WorkerKind::QueryNode, name, format!("{name}:21123"));
@@ -13,7 +13,7 @@ async fn query_node(client: &Client, name: &str) -> Worker {
 }
 
 /// Returns the cached collection if it equals what the leader reports.
-async fn agreed(client: &Client, catalog: &Catalog, name: &str) -> Option<CatalogCollection> {
+async fn cached_if_current(client: &Client, catalog: &Catalog, name: &str) -> Option<CatalogCollection> {
     catalog.refresh().await.unwrap();
     let cached = catalog.collection("default", name).unwrap()?;
     let (database, collection) = (String::new(), name.to_owned());
@@ -65,7 +65,7 @@ fn leaders(cached: &CatalogCollection, node: &str) -> (usize, bool) {
     (nodes.len(), nodes.iter().any(|other| other.name == node))
 }
 
-async fn build(client: &Client) {
+async fn create_loaded_collection(client: &Client) {
     let books = v1::CreateCollectionRequest {
         shards: 2,
         ..collection("books")
@@ -109,13 +109,13 @@ async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go(
     cluster.settled().await;
     let client = cluster.client();
     let catalog = client.catalog();
-    build(&client).await;
-    let cached = agreed(&client, &catalog, "b").await;
+    create_loaded_collection(&client).await;
+    let cached = cached_if_current(&client, &catalog, "b").await;
     assert!(cached.is_some_and(|cached| !cached.is_searchable() && cached.is_loaded(7)));
 
-    let (one, two) = (query_node(&client, "q1").await, query_node(&client, "q2").await);
-    let cached = until("both nodes lead", || async {
-        let cached = agreed(&client, &catalog, "books").await?;
+    let (q1, q2) = (query_node(&client, "q1").await, query_node(&client, "q2").await);
+    let cached = until("both query nodes lead shards", || async {
+        let cached = cached_if_current(&client, &catalog, "books").await?;
         (leaders(&cached, "q1") == (4, true)).then_some(cached)
     })
     .await;
@@ -124,14 +124,14 @@ async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go(
     // Stop the leader, which may also serve the cache's watch, and then a query node.
     let leader = cluster.leader().await;
     cluster.stop_one(leader).await;
-    drop(one);
+    drop(q1);
     until("q1 leads no shards any more", || async {
-        let cached = agreed(&client, &catalog, "books").await?;
+        let cached = cached_if_current(&client, &catalog, "books").await?;
         (leaders(&cached, "q1") == (2, false)).then_some(())
     })
     .await;
     cluster.start_one(leader).await;
-    soon(cluster.at(leader).ready()).await.unwrap();
+    with_timeout(cluster.at(leader).ready()).await.unwrap();
 
     let release = v1::ReleaseCollectionRequest {
         collection: "books".to_owned(),
@@ -141,7 +141,7 @@ async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go(
     catalog.refresh().await.unwrap();
     let cached = catalog.collection("", "books").unwrap().unwrap();
     assert!(cached.load.is_none() && cached.shard_leaders.is_empty());
-    two.close().await.unwrap();
+    q2.close().await.unwrap();
     client.close().await;
     cluster.stop().await;
 }
@@ -152,7 +152,7 @@ async fn a_refresh_sees_the_latest_write_without_waiting_for_a_progress_message(
     cluster.settled().await;
     let (client, other) = (cluster.client(), cluster.client());
     let catalog = client.catalog();
-    soon(async {
+    with_timeout(async {
         for round in 0..20 {
             let name = format!("c{round}");
             other.root().create_collection(collection(&name)).await.unwrap();

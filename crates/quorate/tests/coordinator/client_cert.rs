@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG, database, rpc, soon};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, with_timeout};
 use crate::etcd;
 use crate::login::{PASSWORD, assert_denied, enable_auth_at, with_token};
 use crate::tls::TestCa;
@@ -62,20 +62,20 @@ impl Secured {
     }
 
     fn channel(&self, name: &str) -> Channel {
-        let endpoint = quorate_host::channel_endpoint(self.address(), LONG).unwrap();
+        let endpoint = quorate_host::channel_endpoint(self.address(), LONG_TIMEOUT).unwrap();
         quorate_host::connect_lazy(&endpoint, self.network(name))
     }
 
     fn client(&self, name: &str) -> quorate_client::Builder {
         Client::builder([self.address().to_owned()])
             .tls(self.files(name))
-            .deadline(LONG)
+            .deadline(LONG_TIMEOUT)
     }
 
     /// The error code of a put with the certificate `name`.
     async fn put(&self, name: &str, request: impl FnOnce(PutRequest) -> Request<PutRequest>) -> Option<Code> {
         let put = request(etcd::put("k", ""));
-        let result = soon(KvClient::new(self.channel(name)).put(put)).await;
+        let result = with_timeout(KvClient::new(self.channel(name)).put(put)).await;
         result.err().map(|status| status.code())
     }
 
@@ -86,7 +86,7 @@ impl Secured {
         stream.write_all(request.as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
         let mut start = [0; "HTTP/1.1 200".len()];
-        soon(stream.read_exact(&mut start)).await.unwrap();
+        with_timeout(stream.read_exact(&mut start)).await.unwrap();
         String::from_utf8_lossy(&start[9..]).into_owned()
     }
 }

@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
-/// No step takes this long, so a test that hangs fails instead.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+/// A timeout that no healthy step reaches. It makes a hanging test fail.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// TCP with ports that are reserved by binding them, so that a listed port is still free for its replica.
 #[derive(Default)]
@@ -77,12 +77,10 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster and waits until it is ready.
     pub(crate) async fn start(size: usize) -> Self {
         Self::start_with(size, None).await
     }
 
-    /// Like [`Self::start`], with or without TLS.
     pub(crate) async fn start_with(size: usize, tls: Option<TlsFiles>) -> Self {
         Self::launch(size, tls, |_, builder| builder).await
     }
@@ -115,7 +113,7 @@ impl Cluster {
             cluster.start_one(number).await;
         }
         for coordinator in cluster.running() {
-            soon(coordinator.ready()).await.unwrap();
+            with_timeout(coordinator.ready()).await.unwrap();
         }
         cluster
     }
@@ -176,7 +174,7 @@ impl Cluster {
     }
 
     pub(crate) async fn stop_one(&mut self, number: usize) {
-        soon(self.running[number].take().unwrap().shutdown()).await;
+        with_timeout(self.running[number].take().unwrap().shutdown()).await;
     }
 
     pub(crate) fn running(&self) -> impl Iterator<Item = &Coordinator> {
@@ -187,8 +185,8 @@ impl Cluster {
         self.running[number].as_ref().unwrap()
     }
 
-    /// Waits until the leader makes no more writes of its own: every replica has raised the feature level and
-    /// finished the background jobs that this started.
+    /// Waits until the leader makes no more background writes: every replica is at the highest feature level,
+    /// and the jobs that the upgrade started are finished.
     pub(crate) async fn settled(&self) {
         let is_raised = |coordinator: &Coordinator| {
             let stale = coordinator.replica().read_stale();
@@ -206,7 +204,7 @@ impl Cluster {
             let leader = self
                 .running
                 .iter()
-                .position(|one| one.as_ref().is_some_and(serving))?;
+                .position(|slot| slot.as_ref().is_some_and(serving))?;
             let address = &self.members[leader].client_address;
             let knows = |coordinator: &Coordinator| {
                 let leadership = coordinator.replica().leadership();
@@ -218,7 +216,6 @@ impl Cluster {
         until("every replica knows the leader", || async { agreed() }).await
     }
 
-    /// The number of a running follower.
     pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         (0..self.running.len())
@@ -256,7 +253,7 @@ impl Cluster {
     /// Tries to transfer leadership to this replica, and returns the new leader's number.
     pub(crate) async fn transfer_to(&self, to: usize) -> usize {
         let leader = self.at(self.leader().await).replica();
-        let (node, deadline) = (quorate_types::NodeId(self.node(to)), Instant::now() + LONG);
+        let (node, deadline) = (quorate_types::NodeId(self.node(to)), Instant::now() + LONG_TIMEOUT);
         leader.transfer_leadership(Some(node), deadline).await.unwrap();
         self.leader().await
     }
@@ -286,32 +283,30 @@ pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut chec
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(LONG, polling)
+    timeout(LONG_TIMEOUT, polling)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting until {what}"))
 }
 
-/// Polls `condition` until it is true.
 pub(crate) async fn until_true(what: &str, condition: impl Fn() -> bool) {
     until(what, || async { condition().then_some(()) }).await;
 }
 
-/// Awaits a future, and panics after [`LONG`].
-pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
-    timeout(LONG, future).await.expect("the future completes in time")
+/// Awaits a future, and panics after [`LONG_TIMEOUT`].
+pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    timeout(LONG_TIMEOUT, future).await.expect("the future completes in time")
 }
 
-/// Awaits a gRPC call that must succeed within [`LONG`], and returns its response.
+/// Awaits a gRPC call that must succeed within [`LONG_TIMEOUT`], and returns its response.
 pub(crate) async fn rpc<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> T {
-    soon(call).await.unwrap().into_inner()
+    with_timeout(call).await.unwrap().into_inner()
 }
 
-/// The next message of a stream, which must arrive within [`LONG`].
+/// The next message of a stream, which must arrive within [`LONG_TIMEOUT`].
 pub(crate) async fn receive<T>(stream: &mut Streaming<T>) -> T {
-    soon(stream.message()).await.unwrap().expect("the stream is open")
+    with_timeout(stream.message()).await.unwrap().expect("the stream is open")
 }
 
-/// A request stream, and the sender of its messages.
 pub(crate) fn request_stream<T>(capacity: usize) -> (mpsc::Sender<T>, impl stream::Stream<Item = T>) {
     let (sender, mut receiver) = mpsc::channel(capacity);
     (
@@ -324,7 +319,6 @@ pub(crate) fn trailer<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
     status.metadata().get(name)?.to_str().ok()
 }
 
-/// The field for which a malformed request was rejected.
 pub(crate) fn malformed_field(status: &Status) -> String {
     use v1::error_detail::Kind;
     assert_eq!(status.code(), tonic::Code::InvalidArgument, "{status:?}");
@@ -335,7 +329,6 @@ pub(crate) fn malformed_field(status: &Status) -> String {
     }
 }
 
-/// A schema with an int64 key and a vector.
 pub(crate) fn schema() -> v1::Schema {
     let key = v1::Field {
         name: "id".to_owned(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate::Builder;
 use quorate_client::Client;
 
-use crate::cluster::{ReservedPorts, soon};
+use crate::cluster::{ReservedPorts, with_timeout};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_starts_from_a_file_and_serves() {
@@ -31,14 +31,14 @@ async fn a_replica_starts_from_a_file_and_serves() {
 
     let builder = Builder::from_config_file(&file).unwrap();
     let coordinator = builder.name("a").network(network).start().await.unwrap();
-    soon(coordinator.ready()).await.unwrap();
+    with_timeout(coordinator.ready()).await.unwrap();
     assert!(coordinator.http_address().is_some() && data.is_dir());
     let client = Client::connect([clients.clone()]).unwrap();
     let leader = client.ready().await.unwrap().node;
     let status = client.cluster().status(leader).await.unwrap();
     assert_eq!(status.topology.unwrap().members[0].name, "a");
     client.close().await;
-    soon(coordinator.shutdown()).await;
+    with_timeout(coordinator.shutdown()).await;
 }
 
 #[test]

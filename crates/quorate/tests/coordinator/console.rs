@@ -12,7 +12,7 @@ use quorate_client::Worker;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, LONG, collection, rpc, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, collection, rpc, until};
 use crate::etcd;
 use crate::http::get;
 use crate::tls::TestCa;
@@ -94,7 +94,7 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
     let (viewer, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let node = cluster.node(leader);
 
-    // Only the new leader knows the phases, and only `other` gets requests.
+    // Only the new leader knows the phases of the leader change, and only `other` gets requests.
     let address = cluster.at(viewer).http_address().unwrap();
     let view = until("the reports of the peers arrive", || async {
         let put = etcd::put("k", "");
@@ -137,7 +137,7 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
     assert_eq!(view["working_voters"], 1);
     assert!(
         !list(&member(&view, other)["samples"]).is_empty(),
-        "its graphs stay"
+        "the samples of a stopped replica are kept"
     );
     cluster.stop().await;
 }
@@ -159,7 +159,7 @@ async fn a_replica_that_has_not_joined_shows_what_it_waits_for() {
 async fn keys_are_never_shown_and_names_only_without_a_login() {
     let cluster = Cluster::configured(3, |number, builder| builder.require_login(number == 0)).await;
     cluster.settled().await;
-    let client = cluster.client().with_deadline(LONG);
+    let client = cluster.client().with_deadline(LONG_TIMEOUT);
     let put = etcd::put("private-key", "private-value");
     rpc(KvClient::new(cluster.channel(1)).put(put)).await;
     let grant = LeaseGrantRequest { ttl: 600, id: 0 };
@@ -186,8 +186,8 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
             && worker["connected"] == true
             && view["roles"]["rows"][0]["holder"].is_object()
     };
-    let open = document_when(cluster.at(1), "the assignment and the role are held", is_complete).await;
-    let (worker, role) = (&open["workers"]["rows"][0], &open["roles"]["rows"][0]);
+    let with_names = document_when(cluster.at(1), "the assignment and the role are held", is_complete).await;
+    let (worker, role) = (&with_names["workers"]["rows"][0], &with_names["roles"]["rows"][0]);
     assert_eq!(
         (&worker["name"], &worker["address"]),
         (&json!("secret-worker"), &json!("secret-host:1"))
@@ -198,10 +198,10 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
         (&json!("secret-role"), &json!("secret-candidate"))
     );
 
-    let closed = document_when(cluster.at(0), "the same is shown without names", is_complete).await;
-    assert!(!closed.to_string().contains("secret"), "{closed}");
+    let without_names = document_when(cluster.at(0), "replica 0 shows the work and role", is_complete).await;
+    assert!(!without_names.to_string().contains("secret"), "{without_names}");
     assert_eq!(
-        (&open["names_hidden"], &closed["names_hidden"]),
+        (&with_names["names_hidden"], &without_names["names_hidden"]),
         (&json!(false), &json!(true))
     );
     for (number, has_names) in [(0, false), (1, true)] {
@@ -211,7 +211,7 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
         assert_eq!(metrics.contains("secret"), has_names, "{metrics}");
         assert!(metrics.contains("quorate_roles_vacant 0"), "{metrics}");
     }
-    for view in [open, closed] {
+    for view in [with_names, without_names] {
         assert_eq!(
             (&view["data"]["keys"], &view["data"]["leases"]),
             (&json!(1), &json!(1))
@@ -238,7 +238,7 @@ async fn reports_travel_over_tls_and_client_certificates_hide_names() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cost_grows_neither_with_workers_nor_with_browsers() {
     let cluster = Cluster::start(1).await;
-    let client = cluster.client().with_deadline(LONG);
+    let client = cluster.client().with_deadline(LONG_TIMEOUT);
     let mut workers = Vec::new();
     for number in 0..60 {
         let worker = Worker::builder(&client, v1::WorkerKind::Proxy, format!("p{number}"), "host:1");
@@ -252,8 +252,8 @@ async fn the_cost_grows_neither_with_workers_nor_with_browsers() {
         browsers.spawn(async move { [document(&address).await, document(&address).await] });
     }
     let view = browsers.join_all().await.concat();
-    let built: BTreeSet<_> = view.iter().map(|view| view["now_unix_ms"].as_u64()).collect();
-    assert!(built.len() as u64 <= began.elapsed().as_secs() + 1, "{built:?}");
+    let build_times: BTreeSet<_> = view.iter().map(|view| view["now_unix_ms"].as_u64()).collect();
+    assert!(build_times.len() as u64 <= began.elapsed().as_secs() + 1, "{build_times:?}");
     assert_eq!(view[0]["workers"]["total"], 60);
     assert_eq!(list(&view[0]["workers"]["rows"]).len(), 50);
     cluster.stop().await;

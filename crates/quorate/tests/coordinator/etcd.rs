@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb::{
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::cluster::{Cluster, receive, rpc, soon};
+use crate::cluster::{Cluster, receive, rpc, with_timeout};
 
 pub(crate) fn put(key: &str, value: impl Into<Vec<u8>>) -> PutRequest {
     PutRequest {
@@ -30,7 +30,6 @@ pub(crate) fn get(key: &str) -> RangeRequest {
     }
 }
 
-/// One client for each replica.
 fn clients(cluster: &Cluster, size: usize) -> Vec<KvClient<Channel>> {
     (0..size)
         .map(|number| KvClient::new(cluster.channel(number)))
@@ -48,7 +47,7 @@ async fn a_put_at_one_replica_is_read_at_all_replicas() {
     let mut last = 1;
     for writer in 0..3 {
         let value = format!("by {writer}");
-        let written = soon(clients[writer].put(put("k", value.clone()))).await.unwrap();
+        let written = with_timeout(clients[writer].put(put("k", value.clone()))).await.unwrap();
         let written = header(written.into_inner().header);
         last += 1;
         assert_eq!(
@@ -97,7 +96,7 @@ async fn a_lock_is_taken_once_whichever_replicas_get_the_requests() {
         async move { rpc(client.txn(txn)).await.succeeded }
     };
     let takers = (0..30).map(take);
-    let taken = soon(futures_util::future::join_all(takers)).await;
+    let taken = with_timeout(futures_util::future::join_all(takers)).await;
     assert_eq!(taken.into_iter().filter(|taken| *taken).count(), 1);
     cluster.stop().await;
 }
@@ -183,7 +182,7 @@ async fn large_responses_arrive_whole_at_every_replica() {
 
         let mut stream = rpc(client.range_stream(all())).await;
         let mut parts = Vec::new();
-        while let Some(message) = soon(stream.message()).await.unwrap() {
+        while let Some(message) = with_timeout(stream.message()).await.unwrap() {
             parts.push(message.range_response.unwrap());
         }
         assert_eq!(
@@ -205,7 +204,7 @@ async fn large_responses_arrive_whole_at_every_replica() {
 
 /// Neither response can finish before the keepalive, because their clients read them only afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_keepalive_waits_for_no_list_and_no_snapshot() {
+async fn a_keepalive_is_not_blocked_by_a_range_stream_or_a_snapshot() {
     let cluster = Cluster::start(1).await;
     let mut keys = KvClient::new(cluster.channel(0));
     for number in 0..12 {
@@ -225,7 +224,7 @@ async fn a_keepalive_waits_for_no_list_and_no_snapshot() {
     let mut renewals = rpc(renewals).await;
     assert_eq!(receive(&mut renewals).await.ttl, 600);
 
-    assert_eq!(soon(list.map(Result::unwrap).count()).await, 12);
-    assert!(soon(snapshot.map(Result::unwrap).count()).await > 12);
+    assert_eq!(with_timeout(list.map(Result::unwrap).count()).await, 12);
+    assert!(with_timeout(snapshot.map(Result::unwrap).count()).await > 12);
     cluster.stop().await;
 }

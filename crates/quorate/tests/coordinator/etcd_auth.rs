@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, soon, until};
+use crate::cluster::{Cluster, rpc, with_timeout, until};
 use crate::etcd;
 use crate::login::with_token;
 
@@ -24,7 +24,7 @@ struct Clients {
 }
 
 impl Clients {
-    fn of(cluster: &Cluster, size: usize) -> Self {
+    fn connect(cluster: &Cluster, size: usize) -> Self {
         let channels = || (0..size).map(|number| cluster.channel(number));
         Self {
             auth: channels().map(AuthClient::new).collect(),
@@ -51,13 +51,13 @@ impl Clients {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let response = soon(self.auth[at].authenticate(request)).await?;
+        let response = with_timeout(self.auth[at].authenticate(request)).await?;
         Ok(response.into_inner().token)
     }
 
     async fn put(&mut self, at: usize, token: &str) -> Result<(), Code> {
         let request = etcd::put("k", "");
-        let response = soon(self.kv[at].put(with_token(token, request))).await;
+        let response = with_timeout(self.kv[at].put(with_token(token, request))).await;
         response.map(drop).map_err(|status| status.code())
     }
 
@@ -67,12 +67,10 @@ impl Clients {
             serializable,
             ..RangeRequest::default()
         };
-        let response = soon(self.kv[at].range(with_token(token, request))).await;
+        let response = with_timeout(self.kv[at].range(with_token(token, request))).await;
         response.map(drop).map_err(|status| status.code())
     }
 
-    /// Checks the result of a write, a linearizable read and a serializable read with this token at every
-    /// replica.
     async fn check_at_all_replicas(&mut self, token: &str, want: Result<(), Code>) {
         for at in 0..self.kv.len() {
             assert_eq!(self.put(at, token).await, want, "put at {at}");
@@ -82,10 +80,10 @@ impl Clients {
     }
 }
 
-/// Enables authentication with the users `root` and `one`; `one` may read and write the key `k`.
+/// Enables authentication with the users `root` and `alice`; `alice` may read and write the key `k`.
 async fn enable_auth(cluster: &Cluster, size: usize) -> Clients {
     cluster.settled().await;
-    let mut clients = Clients::of(cluster, size);
+    let mut clients = Clients::connect(cluster, size);
     let role = AuthRoleAddRequest { name: "r".to_owned() };
     rpc(clients.auth[0].role_add(role)).await;
     let permission = AuthRoleGrantPermissionRequest {
@@ -98,7 +96,7 @@ async fn enable_auth(cluster: &Cluster, size: usize) -> Clients {
     };
     rpc(clients.auth[1].role_grant_permission(permission)).await;
     clients.add(2, "root", "root").await;
-    clients.add(0, "one", "r").await;
+    clients.add(0, "alice", "r").await;
     rpc(clients.auth[1].auth_enable(AuthEnableRequest {})).await;
     clients
 }
@@ -108,46 +106,46 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     let cluster = Cluster::start(3).await;
     let mut clients = enable_auth(&cluster, 3).await;
     for at in 0..3 {
-        let status = soon(clients.auth[at].auth_status(AuthStatusRequest {})).await;
+        let status = with_timeout(clients.auth[at].auth_status(AuthStatusRequest {})).await;
         assert_eq!(status.unwrap_err().message(), "etcdserver: user name is empty");
         assert_eq!(clients.put(at, "00").await, Err(Code::Unauthenticated));
     }
     let root = clients.log_in(0, "root", "root's").await.unwrap();
     for at in 0..3 {
-        let one = clients.log_in(at, "one", "one's").await.unwrap();
-        clients.check_at_all_replicas(&one, Ok(())).await;
+        let alice = clients.log_in(at, "alice", "alice's").await.unwrap();
+        clients.check_at_all_replicas(&alice, Ok(())).await;
     }
-    let one = clients.log_in(0, "one", "one's").await.unwrap();
+    let alice = clients.log_in(0, "alice", "alice's").await.unwrap();
     for at in 0..3 {
         let revoke = AuthUserRevokeRoleRequest {
-            name: "one".to_owned(),
+            name: "alice".to_owned(),
             role: "r".to_owned(),
         };
         let auth = &mut clients.auth[at];
         rpc(auth.user_revoke_role(with_token(&root, revoke))).await;
         for other in (0..3).rev() {
-            assert_eq!(clients.put(other, &one).await, Err(Code::PermissionDenied));
-            assert_eq!(clients.get(other, &one, false).await, Err(Code::PermissionDenied));
+            assert_eq!(clients.put(other, &alice).await, Err(Code::PermissionDenied));
+            assert_eq!(clients.get(other, &alice, false).await, Err(Code::PermissionDenied));
         }
         let grant = AuthUserGrantRoleRequest {
-            user: "one".to_owned(),
+            user: "alice".to_owned(),
             role: "r".to_owned(),
         };
         let auth = &mut clients.auth[at];
         rpc(auth.user_grant_role(with_token(&root, grant))).await;
-        clients.check_at_all_replicas(&one, Ok(())).await;
+        clients.check_at_all_replicas(&alice, Ok(())).await;
     }
     let change = AuthUserChangePasswordRequest {
-        name: "one".to_owned(),
+        name: "alice".to_owned(),
         password: "new".to_owned(),
         ..AuthUserChangePasswordRequest::default()
     };
     let changed = clients.auth[2].user_change_password(with_token(&root, change));
-    soon(changed).await.unwrap();
+    with_timeout(changed).await.unwrap();
     for at in 0..3 {
-        assert_eq!(clients.put(at, &one).await, Err(Code::Unauthenticated));
-        assert!(clients.log_in(at, "one", "one's").await.is_err());
-        assert!(clients.log_in(at, "one", "new").await.is_ok());
+        assert_eq!(clients.put(at, &alice).await, Err(Code::Unauthenticated));
+        assert!(clients.log_in(at, "alice", "alice's").await.is_err());
+        assert!(clients.log_in(at, "alice", "new").await.is_ok());
     }
     cluster.stop().await;
 }
@@ -157,12 +155,12 @@ async fn a_token_outlives_the_replica_that_issued_it() {
     let mut cluster = Cluster::start(3).await;
     let mut clients = enable_auth(&cluster, 3).await;
     let leader = cluster.leader().await;
-    let one = clients.log_in(leader, "one", "one's").await.unwrap();
+    let alice = clients.log_in(leader, "alice", "alice's").await.unwrap();
     cluster.stop_one(leader).await;
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     for &at in &others {
-        assert_eq!(clients.put(at, &one).await, Ok(()));
-        assert_eq!(clients.get(at, &one, false).await, Ok(()));
+        assert_eq!(clients.put(at, &alice).await, Ok(()));
+        assert_eq!(clients.get(at, &alice, false).await, Ok(()));
     }
     cluster.stop().await;
 }

@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, soon, until};
+use crate::cluster::{Cluster, rpc, with_timeout, until};
 use crate::etcd;
 
 struct AdminClients {
@@ -23,7 +23,7 @@ struct AdminClients {
 }
 
 impl AdminClients {
-    fn of(cluster: &Cluster, size: usize) -> Self {
+    fn connect(cluster: &Cluster, size: usize) -> Self {
         let channels = || (0..size).map(|number| cluster.channel(number));
         Self {
             members: channels().map(ClusterClient::new).collect(),
@@ -55,7 +55,7 @@ async fn members_status_and_hashes_agree_at_every_replica() {
     cluster.settled().await;
     write(&cluster, 5).await;
     let leader = cluster.leader().await;
-    let mut clients = AdminClients::of(&cluster, 3);
+    let mut clients = AdminClients::connect(&cluster, 3);
     let mut hashes = BTreeSet::new();
     for at in 0..3 {
         let mut members = clients.list(at).await;
@@ -74,7 +74,7 @@ async fn members_status_and_hashes_agree_at_every_replica() {
         assert_eq!(members.len(), 3);
 
         let maintenance = &mut clients.maintenance[at];
-        let alarms = soon(maintenance.alarm(AlarmRequest::default())).await.unwrap();
+        let alarms = with_timeout(maintenance.alarm(AlarmRequest::default())).await.unwrap();
         let header = alarms.into_inner().header.unwrap();
         assert_eq!((header.revision, header.member_id), (6, cluster.node(at)));
         let status = rpc(maintenance.status(StatusRequest {})).await;
@@ -84,12 +84,12 @@ async fn members_status_and_hashes_agree_at_every_replica() {
             status.db_size > 100_000 && status.raft_applied_index > 0,
             "{status:?}"
         );
-        let hash = soon(maintenance.hash_kv(HashKvRequest { revision: 5 })).await;
+        let hash = with_timeout(maintenance.hash_kv(HashKvRequest { revision: 5 })).await;
         let hash = hash.unwrap().into_inner();
         assert_eq!(hash.hash_revision, 5);
         hashes.insert(hash.hash);
     }
-    assert_eq!(hashes.len(), 1, "the same keys, the same hash");
+    assert_eq!(hashes.len(), 1, "all replicas must report the same hash");
     cluster.stop().await;
 }
 
@@ -99,11 +99,11 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
     cluster.settled().await;
     write(&cluster, 40).await;
     let follower = cluster.follower().await;
-    let mut clients = AdminClients::of(&cluster, 3);
-    let stream = soon(clients.maintenance[follower].snapshot(SnapshotRequest {})).await;
+    let mut clients = AdminClients::connect(&cluster, 3);
+    let stream = with_timeout(clients.maintenance[follower].snapshot(SnapshotRequest {})).await;
     let mut stream = stream.unwrap().into_inner();
     let (mut bytes, mut remaining) = (Vec::new(), None);
-    while let Some(chunk) = soon(stream.message()).await.unwrap() {
+    while let Some(chunk) = with_timeout(stream.message()).await.unwrap() {
         let size = chunk.blob.len() as u64;
         assert!(remaining.is_none_or(|remaining| remaining == chunk.remaining_bytes + size));
         remaining = Some(chunk.remaining_bytes);
@@ -130,19 +130,19 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
 async fn only_the_leader_accepts_move_leader() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let mut clients = AdminClients::of(&cluster, 3);
+    let mut clients = AdminClients::connect(&cluster, 3);
     let request = MoveLeaderRequest {
         target_id: cluster.node(follower),
     };
-    let rejected = soon(clients.maintenance[follower].move_leader(request)).await;
+    let rejected = with_timeout(clients.maintenance[follower].move_leader(request)).await;
     let not_leader = (Code::FailedPrecondition, "etcdserver: not leader");
     assert_eq!(code_and_message(&rejected.unwrap_err()), not_leader);
     let unknown_target = MoveLeaderRequest { target_id: 77 };
-    let rejected = soon(clients.maintenance[leader].move_leader(unknown_target)).await;
+    let rejected = with_timeout(clients.maintenance[leader].move_leader(unknown_target)).await;
     let bad = (Code::FailedPrecondition, "etcdserver: bad leader transferee");
     assert_eq!(code_and_message(&rejected.unwrap_err()), bad);
     rpc(clients.maintenance[leader].move_leader(request)).await;
-    until("it leads", || async {
+    until("the former follower leads", || async {
         (cluster.leader().await == follower).then_some(())
     })
     .await;
@@ -158,15 +158,15 @@ async fn a_learner_is_added_and_promoted_through_a_follower() {
         peer_ur_ls: vec![format!("http://{}", cluster.members[number].peer_address)],
         is_learner: true,
     };
-    until("it has joined", || async {
+    until("the learner has joined", || async {
         cluster.at(number).replica().identity()
     })
     .await;
-    let added = soon(members.clone().member_add(add)).await;
+    let added = with_timeout(members.clone().member_add(add)).await;
     let learner = added.unwrap().into_inner().member.unwrap();
     assert_eq!((learner.name.as_str(), learner.is_learner), ("r3", true));
     let promote = MemberPromoteRequest { id: learner.id };
-    let promoted = until("it has caught up", || async {
+    let promoted = until("the learner has caught up", || async {
         members.clone().member_promote(promote).await.ok()
     })
     .await;
@@ -180,21 +180,21 @@ async fn a_leader_is_removed_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     until("all replicas are connected", || async {
-        let mut peers = cluster.running().flat_map(|one| one.replica().status().peers);
+        let mut peers = cluster.running().flat_map(|member| member.replica().status().peers);
         peers.all(|peer| peer.linked).then_some(())
     })
     .await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let mut clients = AdminClients::of(&cluster, 3);
+    let mut clients = AdminClients::connect(&cluster, 3);
     let id = cluster.node(leader);
-    let voter = soon(clients.members[follower].member_promote(MemberPromoteRequest { id })).await;
+    let voter = with_timeout(clients.members[follower].member_promote(MemberPromoteRequest { id })).await;
     let not_learner = (
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member",
     );
     assert_eq!(code_and_message(&voter.unwrap_err()), not_learner);
 
-    let removed = soon(clients.members[follower].member_remove(MemberRemoveRequest { id })).await;
+    let removed = with_timeout(clients.members[follower].member_remove(MemberRemoveRequest { id })).await;
     let remaining = removed.unwrap().into_inner().members;
     let ids: BTreeSet<u64> = remaining.iter().map(|member| member.id).collect();
     let others: BTreeSet<u64> = (0..3)
@@ -202,12 +202,12 @@ async fn a_leader_is_removed_through_a_follower() {
         .filter(|node| *node != id)
         .collect();
     assert_eq!(ids, others);
-    let again = soon(clients.members[follower].member_remove(MemberRemoveRequest { id })).await;
+    let again = with_timeout(clients.members[follower].member_remove(MemberRemoveRequest { id })).await;
     assert_eq!(
         code_and_message(&again.unwrap_err()),
         (Code::NotFound, "etcdserver: member not found")
     );
-    soon(cluster.at(leader).fault()).await;
+    with_timeout(cluster.at(leader).fault()).await;
     cluster.stop_one(leader).await;
     assert_eq!(clients.list(follower).await.len(), 2);
     cluster.stop().await;

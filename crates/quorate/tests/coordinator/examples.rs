@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::cluster::LONG;
+use crate::cluster::LONG_TIMEOUT;
 
 /// Cargo builds a package's examples before its tests, beside them.
 fn example(name: &str) -> PathBuf {
@@ -22,7 +22,6 @@ fn example(name: &str) -> PathBuf {
     path
 }
 
-/// A running example and what it prints.
 struct Running {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
@@ -54,7 +53,7 @@ impl Running {
             }
             panic!("the program ended without printing {part:?}; it printed {seen:#?}");
         };
-        timeout(LONG, found).await.expect("the line is printed in time")
+        timeout(LONG_TIMEOUT, found).await.expect("the line is printed in time")
     }
 
     fn signal(&self, signal: Signal) {
@@ -63,7 +62,7 @@ impl Running {
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        timeout(LONG, self.child.wait()).await.unwrap().unwrap().code()
+        timeout(LONG_TIMEOUT, self.child.wait()).await.unwrap().unwrap().code()
     }
 }
 

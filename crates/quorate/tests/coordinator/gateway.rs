@@ -1,5 +1,5 @@
 //! etcd's HTTP API on the client port, and the metrics. The differential test compares the gateway with
-//! etcd's.
+//! etcd's gateway.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, soon, until};
+use crate::cluster::{Cluster, with_timeout, until};
 use crate::etcd;
 use crate::http::{get, send_request};
 
@@ -48,7 +48,7 @@ impl Stream {
 
     async fn line(&mut self) -> String {
         let mut line = String::new();
-        assert_ne!(soon(self.0.read_line(&mut line)).await.unwrap(), 0, "closed");
+        assert_ne!(with_timeout(self.0.read_line(&mut line)).await.unwrap(), 0, "the stream was closed");
         line
     }
 
@@ -57,7 +57,7 @@ impl Stream {
         assert_eq!(
             usize::from_str_radix(size.trim(), 16),
             Ok(message.len()),
-            "one line a chunk"
+            "each chunk must hold exactly one line"
         );
         assert_eq!(self.line().await, "\r\n");
         serde_json::from_str(&message).unwrap()
@@ -149,7 +149,7 @@ async fn a_large_response_arrives_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_keepalive_connection_does_not_orphan_its_lease() {
+async fn a_closed_keepalive_connection_does_not_revoke_its_lease_early() {
     let cluster = Cluster::configured(1, |_, builder| {
         builder.leases(LeasePolicy {
             orphan_grace: Some(Duration::from_secs(1)),
@@ -165,7 +165,7 @@ async fn a_closed_keepalive_connection_does_not_orphan_its_lease() {
     assert_eq!(kept["result"]["TTL"], "600");
     let mut stream = Stream::open(address, "lease/keepalive", r#"{"ID":2}"#).await;
     assert_eq!(stream.next().await["result"]["TTL"], "600");
-    // The policy binds a lease only to a stream that has been open for a second.
+    // `orphan_grace` revokes a lease early only if its broken stream had been open for a second.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     drop(stream);
     tokio::time::sleep(Duration::from_millis(2_500)).await;

@@ -78,8 +78,8 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
     for name in ours.map(|name| format!("quorate.v1.{name}")) {
         assert!(names.contains(&name), "{name} is missing in {names:?}");
     }
-    for etcds in ["etcdserverpb.KV", "v3lockpb.Lock", "v3electionpb.Election"] {
-        assert!(names.contains(etcds), "{etcds} is missing in {names:?}");
+    for service in ["etcdserverpb.KV", "v3lockpb.Lock", "v3electionpb.Election"] {
+        assert!(names.contains(service), "{service} is missing in {names:?}");
     }
     assert!(names.contains("grpc.health.v1.Health"));
     let mut health = HealthClient::new(cluster.channel(0));
@@ -96,9 +96,9 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
         "quorate/v1/write.proto".to_owned(),
         "google/rpc/status.proto".to_owned(),
     ];
-    let mut have = BTreeSet::new();
+    let mut fetched = BTreeSet::new();
     while let Some(name) = wanted.pop() {
-        if !have.insert(name.clone()) {
+        if !fetched.insert(name.clone()) {
             continue;
         }
         let response = reflect(&cluster, MessageRequest::FileByFilename(name.clone())).await;
@@ -111,8 +111,8 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
         }
     }
     assert!(
-        have.contains("quorate/v1/catalog.proto") && have.contains("google/protobuf/any.proto"),
-        "{have:?}"
+        fetched.contains("quorate/v1/catalog.proto") && fetched.contains("google/protobuf/any.proto"),
+        "{fetched:?}"
     );
     let symbol = MessageRequest::FileContainingSymbol("quorate.v1.ErrorDetail".to_owned());
     let response = reflect(&cluster, symbol).await;

@@ -15,7 +15,7 @@ use tonic::codegen::http::{Method, Request, uri::PathAndQuery};
 use tonic::{Code, Status};
 
 use crate::cluster::{
-    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, soon, trailer, until_true,
+    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, with_timeout, trailer, until_true,
 };
 use crate::http;
 
@@ -103,12 +103,11 @@ async fn oversized_and_missing_request_headers_are_cut_off() {
     assert_still_serving(&cluster, "beside_silent_connections").await;
     for mut stream in silent {
         let mut rest = Vec::new();
-        soon(stream.read_to_end(&mut rest)).await.unwrap();
+        with_timeout(stream.read_to_end(&mut rest)).await.unwrap();
     }
     cluster.stop().await;
 }
 
-/// Makes a unary call with a raw body.
 async fn call_with(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
     let mut channel = cluster.channel(0);
     let body = tonic::body::Body::new(SingleFrame(Some(Bytes::from(frame))));
@@ -121,11 +120,10 @@ async fn call_with(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
         .unwrap();
     use tonic::codegen::Service;
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.unwrap();
-    let response = soon(channel.call(request)).await.unwrap();
+    let response = with_timeout(channel.call(request)).await.unwrap();
     Status::from_header_map(response.headers()).expect("the headers carry an error")
 }
 
-/// A body of one frame.
 struct SingleFrame(Option<Bytes>);
 
 impl http_body::Body for SingleFrame {
@@ -172,7 +170,7 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
     let mut root = RootClient::new(cluster.channel(0));
     assert_still_serving(&cluster, "after_bodies").await;
     let listed = rpc(root.list_databases(v1::ListDatabasesRequest::default())).await;
-    assert_eq!(listed.databases.len(), 2, "default and this test's own");
+    assert_eq!(listed.databases.len(), 2, "only `default` and `after_bodies` exist");
     cluster.stop().await;
 }
 
@@ -218,7 +216,7 @@ async fn oversized_requests_are_rejected_before_they_are_proposed() {
     assert_eq!(malformed_field(&status), "request");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
 
-    // In streams, too.
+    // An oversized write in a stream is rejected too.
     let mut writes = WritesClient::new(cluster.channel(0));
     let write = v1::write_request::Write::CreateDatabase(database(&"x".repeat(4 << 20)));
     let write = v1::WriteRequest {
@@ -226,7 +224,7 @@ async fn oversized_requests_are_rejected_before_they_are_proposed() {
         write: Some(write),
     };
     let mut responses = rpc(writes.write(futures_util::stream::iter([write]))).await;
-    let status = soon(responses.message()).await.unwrap_err();
+    let status = with_timeout(responses.message()).await.unwrap_err();
     assert_eq!(malformed_field(&status), "request");
     assert_still_serving(&cluster, "after_size").await;
     cluster.stop().await;

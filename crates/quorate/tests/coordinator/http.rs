@@ -7,9 +7,8 @@ use quorate_api::v1::watch_client::WatchClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, receive, rpc, soon, until};
+use crate::cluster::{Cluster, receive, rpc, with_timeout, until};
 
-/// An HTTP response: its status code, headers and body.
 pub(crate) struct Page {
     pub(crate) code: u16,
     pub(crate) head: String,
@@ -20,7 +19,7 @@ pub(crate) async fn send_request(address: &str, request: &str) -> Page {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut text = String::new();
-    soon(stream.read_to_string(&mut text)).await.unwrap();
+    with_timeout(stream.read_to_string(&mut text)).await.unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let code = head
         .split(' ')
@@ -105,7 +104,7 @@ async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
     for number in (0..3).filter(|number| *number != leader) {
         cluster.stop_one(number).await;
     }
-    let page = until("it is not ready", || async {
+    let page = until("the replica is not ready", || async {
         Some(get(&address, "/readyz").await).filter(|page| page.code == 503)
     })
     .await;
@@ -118,7 +117,7 @@ async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
     assert_eq!(
         get(&address, "/livez").await.code,
         200,
-        "a restart would not help"
+        "the replica must stay live, because a restart would not help"
     );
     let page = get(&address, "/status.json").await;
     assert!(page.body.contains("\"ready\": false"), "{}", page.body);
@@ -126,7 +125,7 @@ async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fault_ends_liveness_and_every_stream() {
+async fn a_fault_fails_the_liveness_probe_and_ends_every_stream() {
     let cluster = Cluster::start(1).await;
     let address = cluster.at(0).http_address().unwrap().to_owned();
     let mut cluster_client = ClusterClient::new(cluster.channel(0));
@@ -138,7 +137,7 @@ async fn a_fault_ends_liveness_and_every_stream() {
     let written = root.create_database(crate::cluster::database("lost")).await;
     written.expect_err("the disk has failed");
 
-    let fault = soon(cluster.at(0).fault()).await;
+    let fault = with_timeout(cluster.at(0).fault()).await;
     assert!(!fault.to_string().is_empty());
     let page = get(&address, "/livez").await;
     assert_eq!(page.code, 503);
@@ -148,7 +147,7 @@ async fn a_fault_ends_liveness_and_every_stream() {
         page.body
     );
     assert_eq!(get(&address, "/readyz").await.code, 503);
-    while soon(topology.message()).await.unwrap().is_some() {}
+    while with_timeout(topology.message()).await.unwrap().is_some() {}
     let last = loop {
         let message = receive(&mut changes).await;
         if let Some(cancelled) = message.cancelled {
@@ -159,7 +158,7 @@ async fn a_fault_ends_liveness_and_every_stream() {
     let status = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await
-        .expect_err("it has stopped");
+        .expect_err("the replica has stopped");
     assert_eq!(status.code(), tonic::Code::Unavailable);
     let status = rpc(cluster_client.status(v1::StatusRequest {})).await;
     assert_eq!(

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
 use quorate_api::v1;
 
-use crate::cluster::{Cluster, rpc, soon, until, until_true};
+use crate::cluster::{Cluster, rpc, with_timeout, until, until_true};
 use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
 
 pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
@@ -15,13 +15,13 @@ pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learne
         is_learner,
     };
     let mut client = ClusterClient::new(cluster.channel(0));
-    let added = soon(client.member_add(with_token(token, request))).await;
+    let added = with_timeout(client.member_add(with_token(token, request))).await;
     added.unwrap().into_inner().member.unwrap()
 }
 
 async fn listed(cluster: &Cluster, id: u64) -> Option<Member> {
     let mut client = ClusterClient::new(cluster.channel(1));
-    let list = soon(client.member_list(MemberListRequest { linearizable: true })).await;
+    let list = with_timeout(client.member_list(MemberListRequest { linearizable: true })).await;
     list.unwrap()
         .into_inner()
         .members
@@ -45,7 +45,7 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
 
 async fn joined(cluster: &Cluster, number: usize) -> u64 {
     let replica = cluster.at(number).replica();
-    until_true("it has caught up", || !replica.is_behind()).await;
+    until_true("the replica has caught up", || !replica.is_behind()).await;
     cluster.node(number)
 }
 
@@ -130,6 +130,6 @@ async fn with_authentication_a_wiped_replica_rejoins_only_at_its_old_address() {
 
     cluster.members[2] = old;
     cluster.start_joining(2).await;
-    assert!(joined(&cluster, 2).await > 3);
+    assert!(joined(&cluster, 2).await > 3, "the replica must get a new node id");
     cluster.stop().await;
 }

@@ -1,4 +1,4 @@
-//! Start, stop, restart.
+//! Tests starting, stopping and restarting coordinators.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tonic::Request;
 
-use crate::cluster::{Cluster, LONG, ReservedPorts, database, receive, rpc, soon, trailer, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, ReservedPorts, database, receive, rpc, with_timeout, trailer, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_survives_a_restart() {
@@ -31,13 +31,13 @@ async fn data_survives_a_restart() {
             .start()
     };
     let first = start().await.unwrap();
-    soon(first.ready()).await.unwrap();
+    with_timeout(first.ready()).await.unwrap();
     let client = Client::connect([listed.client_address.clone()]).unwrap();
     let created = client.root().create_database(database("kept")).await.unwrap();
-    soon(first.shutdown()).await;
+    with_timeout(first.shutdown()).await;
 
     let again = start().await.unwrap();
-    soon(again.ready()).await.unwrap();
+    with_timeout(again.ready()).await.unwrap();
     let kept = v1::DescribeDatabaseRequest {
         name: "kept".to_owned(),
     };
@@ -51,7 +51,7 @@ async fn data_survives_a_restart() {
     assert_eq!(described.id, created.database_id);
     assert_eq!(again.replica().status().boot_count, 2);
     client.close().await;
-    soon(again.shutdown()).await;
+    with_timeout(again.shutdown()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,10 +67,10 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
             .bind("127.0.0.1")
     };
     let line = |started: Result<Coordinator, StartError>| {
-        started.map(drop).expect_err("it cannot start").to_string()
+        started.map(drop).expect_err("the start must fail").to_string()
     };
 
-    // The reserved listeners have the ports, and this builder uses plain TCP.
+    // `ReservedPorts` still holds the ports and this builder does not use it, so binding fails.
     let taken = line(builder().start().await);
     let want = format!(
         "the address {} (for liveness links) is in use; stop",
@@ -97,8 +97,8 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
         "{not_a_directory:?}"
     );
     let started = builder().start().await.unwrap();
-    soon(started.ready()).await.unwrap();
-    soon(started.shutdown()).await;
+    with_timeout(started.ready()).await.unwrap();
+    with_timeout(started.shutdown()).await;
     for address in [
         &listed.client_address,
         &listed.peer_address,
@@ -134,11 +134,11 @@ async fn a_rolling_restart_fails_no_call() {
     for number in 0..3 {
         cluster.stop_one(number).await;
         cluster.start_one(number).await;
-        soon(cluster.at(number).ready()).await.unwrap();
+        with_timeout(cluster.at(number).ready()).await.unwrap();
     }
     is_done.store(true, Ordering::Relaxed);
     for caller in callers {
-        assert!(soon(caller).await.unwrap() > 0);
+        assert!(with_timeout(caller).await.unwrap() > 0);
     }
     client.close().await;
     cluster.stop().await;
@@ -149,12 +149,12 @@ async fn the_leadership_stream_reports_the_successor() {
     let cluster = Cluster::start(3).await;
     let old = cluster.leader().await;
     let mut seen = cluster.at(old).leadership();
-    let first = soon(seen.next()).await.unwrap();
+    let first = with_timeout(seen.next()).await.unwrap();
     assert!(first.is_me && first.serving);
     let new = cluster.transfer().await;
     let address = cluster.members[new].client_address.clone();
     loop {
-        let leadership = soon(seen.next()).await.unwrap();
+        let leadership = with_timeout(seen.next()).await.unwrap();
         if leadership
             .leader
             .is_some_and(|leader| leader.client_address == address)
@@ -167,7 +167,7 @@ async fn the_leadership_stream_reports_the_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_call_does_not_keep_a_replica_from_stopping() {
+async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
     let mut cluster = Cluster::start(3).await;
     for number in [0, 1] {
         cluster.stop_one(number).await;
@@ -175,17 +175,17 @@ async fn a_held_call_does_not_keep_a_replica_from_stopping() {
     cluster.wait_until_leaderless(2).await;
     let mut root = RootClient::new(cluster.channel(2));
     let mut request = Request::new(database("held"));
-    request.set_timeout(LONG);
+    request.set_timeout(LONG_TIMEOUT);
     let held = tokio::spawn(async move { root.create_database(request).await });
     let mut topology = cluster.watch_topology(2).await;
     receive(&mut topology).await;
     let began = Instant::now();
     cluster.stop_one(2).await;
-    assert!(began.elapsed() < LONG / 2, "the drain is bounded");
-    let status = soon(held).await.unwrap().expect_err("there was no leader");
+    assert!(began.elapsed() < LONG_TIMEOUT / 2, "the drain is bounded");
+    let status = with_timeout(held).await.unwrap().expect_err("there was no leader");
     assert_ne!(trailer(&status, "quorate-outcome"), Some("refused"));
     loop {
-        match soon(topology.message()).await {
+        match with_timeout(topology.message()).await {
             Ok(Some(_)) => {}
             Ok(None) => break,
             Err(status) => panic!("a topology stream ends cleanly: {status:?}"),
@@ -234,7 +234,7 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
         .await
         .unwrap();
     assert_eq!(alone.listed().name, MemberName::new("a").unwrap());
-    let page = until("it reports the member that it is waiting for", || async {
+    let page = until("/readyz names the member that it is waiting for", || async {
         let page = crate::http::get(alone.http_address().unwrap(), "/readyz").await;
         Some(page).filter(|page| page.body.contains("waiting for b"))
     })
@@ -255,5 +255,5 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
         .await
         .expect_err("no cluster yet");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
-    soon(alone.shutdown()).await;
+    with_timeout(alone.shutdown()).await;
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG, database, rpc, soon, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, with_timeout, until};
 
 pub(crate) const PASSWORD: &str = "secret";
 
@@ -44,13 +44,12 @@ pub(crate) async fn enable_auth_at(channel: Channel) {
     rpc(auth.auth_enable(AuthEnableRequest {})).await;
 }
 
-/// Logs in at one replica, and returns the token.
 pub(crate) async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {
     let request = AuthenticateRequest {
         name: name.to_owned(),
         password: PASSWORD.to_owned(),
     };
-    let response = soon(AuthClient::new(cluster.channel(number)).authenticate(request)).await;
+    let response = with_timeout(AuthClient::new(cluster.channel(number)).authenticate(request)).await;
     response.unwrap().into_inner().token
 }
 
@@ -62,7 +61,7 @@ pub(crate) fn with_token<T>(token: &str, message: T) -> Request<T> {
 
 pub(crate) fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
     let seeds = cluster.members.iter().map(|member| member.client_address.clone());
-    let builder = Client::builder(seeds).deadline(LONG);
+    let builder = Client::builder(seeds).deadline(LONG_TIMEOUT);
     builder
         .credentials(Credentials::new(name, password))
         .connect()
@@ -98,7 +97,7 @@ async fn backups_and_changes_of_members_or_leader_need_the_root_role() {
     };
 
     let others = [
-        (cluster.client().with_deadline(LONG), "needs a login"),
+        (cluster.client().with_deadline(LONG_TIMEOUT), "needs a login"),
         (
             client_as(&cluster, "root", "guess"),
             "wrong user name or password",
@@ -141,7 +140,7 @@ async fn the_client_logs_in_again_when_its_token_is_rejected() {
     let mut auth = AuthClient::new(cluster.channel(0));
     rpc(auth.user_change_password(with_token(&token, change))).await;
     let mut snapshots = SnapshotsClient::new(cluster.channel(0));
-    let rejected = soon(snapshots.save(with_token(&token, v1::SaveSnapshotRequest {}))).await;
+    let rejected = with_timeout(snapshots.save(with_token(&token, v1::SaveSnapshotRequest {}))).await;
     assert_eq!(rejected.map(drop).unwrap_err().code(), Code::Unauthenticated);
 
     root.snapshots().save().await.map(drop).unwrap();
@@ -152,7 +151,7 @@ async fn the_client_logs_in_again_when_its_token_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_require_login_calls_and_streams_log_in_by_themselves() {
     let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
-    let anonymous = cluster.client().with_deadline(LONG);
+    let anonymous = cluster.client().with_deadline(LONG_TIMEOUT);
     anonymous
         .root()
         .create_database(database("before"))
@@ -171,7 +170,7 @@ async fn with_require_login_calls_and_streams_log_in_by_themselves() {
         "{warnings}"
     );
 
-    // A client for each, so that each kind of stream is rejected once.
+    // Each kind of call gets a fresh client, so that each is rejected once and must log in.
     let [unary, timestamps, watcher, node] = std::array::from_fn(|_| client_as(&cluster, "worker", PASSWORD));
     unary.root().create_database(database("after")).await.unwrap();
     timestamps.timestamps().one().await.unwrap();
@@ -180,7 +179,7 @@ async fn with_require_login_calls_and_streams_log_in_by_themselves() {
         ..Default::default()
     };
     let mut watch = watcher.watch(request, OnCompaction::End);
-    soon(watch.next()).await.unwrap().unwrap();
+    with_timeout(watch.next()).await.unwrap().unwrap();
     let worker = Worker::builder(&node, v1::WorkerKind::QueryNode, "q1", "q1:21123");
     let worker = worker.on_assign(|_, _| async { Ok(()) }).start().await.unwrap();
     worker.close().await.unwrap();
@@ -204,7 +203,7 @@ impl Clock for TenMinutesAhead {
 
 async fn use_token(cluster: &Cluster, number: usize, token: &str) -> Result<(), Code> {
     let mut auth = AuthClient::new(cluster.channel(number));
-    let response = soon(auth.auth_status(with_token(token, AuthStatusRequest {}))).await;
+    let response = with_timeout(auth.auth_status(with_token(token, AuthStatusRequest {}))).await;
     response.map(drop).map_err(|status| status.code())
 }
 

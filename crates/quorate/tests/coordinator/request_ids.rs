@@ -1,4 +1,5 @@
-//! A write with a request id is executed once, however often it is sent.
+//! A write with a request id is executed once, however often it is sent. The `floor` of an id is the lowest
+//! sequence number whose result the client still awaits.
 
 use quorate_api::v1;
 use quorate_api::v1::clients_client::ClientsClient;
@@ -47,6 +48,7 @@ async fn a_retry_gets_the_cached_result_even_from_the_next_leader() {
     let mut clients = ClientsClient::new(cluster.channel(leader));
     for _ in 0..2 {
         let registered = rpc(clients.register(register(&CLIENT_ID))).await;
+        // `answers_max` is the number of results that the cluster caches for a client.
         assert_eq!((registered.answers_max, registered.idle_ms), (1_024, 3_600_000));
     }
     let first = rpc(root.create_database(with_id("a", 1, 1))).await;
@@ -56,7 +58,7 @@ async fn a_retry_gets_the_cached_result_even_from_the_next_leader() {
     let status = root
         .create_database(with_id("a", 2, 1))
         .await
-        .expect_err("it exists");
+        .expect_err("the database exists");
     assert_eq!(reason(&status), (Code::AlreadyExists, Some("DATABASE_EXISTS")));
     root.drop_database(v1::DropDatabaseRequest {
         name: "a".to_owned(),

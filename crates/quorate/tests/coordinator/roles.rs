@@ -7,7 +7,7 @@ use quorate_api::v1;
 use quorate_client::{Candidate, Client, Credentials, Error, Grant, RoleState};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, LONG, soon, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, with_timeout, until};
 use crate::http::get;
 use crate::login::{PASSWORD, enable_auth};
 
@@ -18,17 +18,17 @@ async fn join(client: &Client, name: &str, priority: u32) -> Candidate {
     campaign.start().await.unwrap()
 }
 
-async fn reaches(candidate: &Candidate, is_wanted: impl Fn(&RoleState) -> bool) -> RoleState {
-    *soon(candidate.state().wait_for(is_wanted)).await.unwrap()
+async fn wait_for_state(candidate: &Candidate, is_wanted: impl Fn(&RoleState) -> bool) -> RoleState {
+    *with_timeout(candidate.state().wait_for(is_wanted)).await.unwrap()
 }
 
-async fn active(candidate: &Candidate) -> Grant {
-    let state = reaches(candidate, |state| matches!(state, RoleState::Active(_))).await;
+async fn wait_active(candidate: &Candidate) -> Grant {
+    let state = wait_for_state(candidate, |state| matches!(state, RoleState::Active(_))).await;
     state.grant().unwrap()
 }
 
-async fn stopping(candidate: &Candidate) -> Grant {
-    let state = reaches(candidate, |state| matches!(state, RoleState::Stopping(_))).await;
+async fn wait_stopping(candidate: &Candidate) -> Grant {
+    let state = wait_for_state(candidate, |state| matches!(state, RoleState::Stopping(_))).await;
     state.grant().unwrap()
 }
 
@@ -39,7 +39,7 @@ async fn renewed(candidate: &Candidate) -> RoleState {
 
 async fn renewed_for(candidate: &Candidate, ttl: Duration) -> RoleState {
     let after = Instant::now() + ttl;
-    reaches(candidate, |state| match state {
+    wait_for_state(candidate, |state| match state {
         RoleState::Active(grant) | RoleState::Stopping(grant) => grant.deadline > after,
         RoleState::Standby | RoleState::Lost(_) => true,
     })
@@ -55,7 +55,7 @@ async fn the_role_moves_in_order_by_priority_transfer_and_preemption() {
     let cluster = Cluster::start(1).await;
     let (client, roles) = (cluster.client(), cluster.client().roles());
     let a = join(&client, "a", 1).await;
-    let first = active(&a).await;
+    let first = wait_active(&a).await;
     let (b, c) = (join(&client, "b", 2).await, join(&client, "c", 3).await);
     let d = roles.campaign(ROLE, "d").priority(4).eligible(false);
     let d = d.preempt_after(Duration::from_millis(100)).start().await.unwrap();
@@ -70,27 +70,27 @@ async fn the_role_moves_in_order_by_priority_transfer_and_preemption() {
     }
 
     a.release(first.token);
-    let second = active(&c).await;
+    let second = wait_active(&c).await;
 
     assert_eq!(roles.transfer(ROLE, Some("b")).await.unwrap().successor, "b");
-    stopping(&c).await;
+    wait_stopping(&c).await;
     assert!(matches!(renewed(&c).await, RoleState::Stopping(_)));
     assert_eq!(state(&b), RoleState::Standby);
     c.release(second.token);
-    let third = active(&b).await;
+    let third = wait_active(&b).await;
 
     d.set_eligible(true);
-    stopping(&b).await;
+    wait_stopping(&b).await;
     assert_eq!(state(&d), RoleState::Standby);
     b.resign().await.unwrap();
-    let fourth = active(&d).await;
+    let fourth = wait_active(&d).await;
 
     for candidate in [a, c, d] {
         candidate.resign().await.unwrap();
     }
     let is_removed = || async { roles.list().await.unwrap().is_empty().then_some(()) };
     until("the role is removed", is_removed).await;
-    let fifth = active(&join(&client, "a", 1).await).await;
+    let fifth = wait_active(&join(&client, "a", 1).await).await;
     let tokens = [first, second, third, fourth, fifth].map(|grant| grant.token);
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
     cluster.stop().await;
@@ -100,11 +100,11 @@ async fn the_role_moves_in_order_by_priority_transfer_and_preemption() {
 async fn a_leader_change_does_not_move_the_role_and_a_lost_quorum_ends_the_grant() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
-    // Long, so that a slow machine does not lose the role.
+    // The TTL is long, so that a slow machine does not lose the role.
     let ttl = Duration::from_secs(8);
     let campaign = client.roles().campaign(ROLE, "a").priority(1).ttl(ttl);
     let a = campaign.start().await.unwrap();
-    let token = active(&a).await.token;
+    let token = wait_active(&a).await.token;
     let b = join(&client, "b", 2).await;
 
     cluster.transfer().await;
@@ -117,13 +117,13 @@ async fn a_leader_change_does_not_move_the_role_and_a_lost_quorum_ends_the_grant
     let follower = cluster.follower().await;
     cluster.stop_one(follower).await;
     let quorum_lost = Instant::now();
-    let lost = reaches(&a, |state| matches!(state, RoleState::Lost(_))).await;
+    let lost = wait_for_state(&a, |state| matches!(state, RoleState::Lost(_))).await;
     let deadline = lost.grant().unwrap().deadline;
     assert!(deadline <= quorum_lost + ttl);
     assert_eq!(state(&b), RoleState::Standby);
 
     cluster.start_one(follower).await;
-    assert!(active(&b).await.token > token);
+    assert!(wait_active(&b).await.token > token);
     assert_eq!(state(&a), lost);
     cluster.stop().await;
 }
@@ -133,14 +133,14 @@ async fn a_successor_waits_for_the_deadline_of_a_dead_holder_while_leaders_keep_
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let dead = join(&client, "a", 1).await;
-    active(&dead).await;
+    wait_active(&dead).await;
     let mut last = dead.state();
     drop(dead);
     let is_lost = |state: &RoleState| matches!(state, RoleState::Lost(_));
-    let grant = soon(last.wait_for(is_lost)).await.unwrap().grant().unwrap();
+    let grant = with_timeout(last.wait_for(is_lost)).await.unwrap().grant().unwrap();
 
     let restarted = join(&client, "a", 1).await;
-    let granted = async { (active(&restarted).await, Instant::now()) };
+    let granted = async { (wait_active(&restarted).await, Instant::now()) };
     let change_leaders = async {
         loop {
             client.cluster().transfer_leadership(None).await.unwrap();
@@ -160,14 +160,14 @@ async fn after_a_revoke_the_successor_waits_for_the_deadline_of_a_holder_that_do
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let a = join(&client, "a", 2).await;
-    active(&a).await;
+    wait_active(&a).await;
     let b = join(&client, "b", 1).await;
     let revoked = client.roles().revoke(ROLE, None).await.unwrap();
     assert!(revoked.holder.unwrap().revoked);
-    stopping(&a).await;
-    let next = active(&b).await;
+    wait_stopping(&a).await;
+    let next = wait_active(&b).await;
     let at = Instant::now();
-    let lost = reaches(&a, |state| matches!(state, RoleState::Lost(_))).await;
+    let lost = wait_for_state(&a, |state| matches!(state, RoleState::Lost(_))).await;
     let grant = lost.grant().unwrap();
     assert!(next.token > grant.token && at > grant.deadline);
     cluster.stop().await;
@@ -177,17 +177,18 @@ async fn after_a_revoke_the_successor_waits_for_the_deadline_of_a_holder_that_do
 async fn wait_returns_when_the_holder_changes() {
     let cluster = Cluster::start(1).await;
     let a = join(&cluster.client(), "a", 1).await;
-    let token = active(&a).await.token;
-    // Without the server's time limit, so that only a notification can end the wait.
+    let token = wait_active(&a).await.token;
+    // Call the replica directly, without the server's time limit, so that only a notification can end the
+    // wait.
     let roles = cluster.at(0).replica().roles().unwrap();
     let mut changed = Box::pin(roles.changed(ROLE, token, false));
     tokio::select! {
         biased;
-        () = &mut changed => panic!("a renewal is no change"),
+        () = &mut changed => panic!("a renewal must not end the wait"),
         _ = renewed(&a) => {}
     }
     a.resign().await.unwrap();
-    soon(changed).await;
+    with_timeout(changed).await;
     cluster.stop().await;
 }
 
@@ -197,10 +198,10 @@ async fn a_restored_cluster_waits_out_a_grant_that_its_backup_lacks() {
     cluster.settled().await;
     let directory = tempfile::tempdir().unwrap();
     let (path, data) = (directory.path().join("backup"), directory.path().join("data"));
-    let backup = cluster.at(0).replica().backup(tokio::time::Instant::now() + LONG);
+    let backup = cluster.at(0).replica().backup(tokio::time::Instant::now() + LONG_TIMEOUT);
     std::fs::write(&path, backup.await.unwrap().flatten().collect::<Vec<u8>>()).unwrap();
     let a = join(&cluster.client(), "a", 1).await;
-    active(&a).await;
+    wait_active(&a).await;
     cluster.stop().await;
 
     let network = std::sync::Arc::new(crate::cluster::ReservedPorts::default());
@@ -213,7 +214,7 @@ async fn a_restored_cluster_waits_out_a_grant_that_its_backup_lacks() {
     let builder = Coordinator::builder().name("r0").replicas(listed).data_dir(data);
     let builder = builder.bind("127.0.0.1").http("127.0.0.1:0").network(network);
     let restored = Box::pin(builder.start()).await.unwrap();
-    let next = active(&join(&client, "b", 1).await).await;
+    let next = wait_active(&join(&client, "b", 1).await).await;
     let grant = state(&a).grant().unwrap();
     assert!(next.token > grant.token && Instant::now() > grant.deadline);
     Box::pin(restored.shutdown()).await;
@@ -226,7 +227,7 @@ async fn any_user_may_campaign_and_only_root_may_transfer() {
     let client_of = |user: &str| {
         let credentials = Credentials::parse(&format!("{user}:{PASSWORD}"), None).unwrap();
         let builder = Client::builder([cluster.members[0].client_address.clone()]);
-        builder.credentials(credentials).deadline(LONG).connect().unwrap()
+        builder.credentials(credentials).deadline(LONG_TIMEOUT).connect().unwrap()
     };
     let anonymous = cluster.client().roles().campaign(ROLE, "a").start().await;
     assert!(matches!(anonymous, Err(Error::Denied { .. })), "{anonymous:?}");
@@ -234,10 +235,10 @@ async fn any_user_may_campaign_and_only_root_may_transfer() {
     let invalid = worker.roles().campaign(ROLE, "a b").start().await;
     assert_eq!(invalid.unwrap_err().reason(), Some(v1::Reason::InvalidParameter));
     let a = join(&worker, "a", 1).await;
-    active(&a).await;
+    wait_active(&a).await;
     let denied = worker.roles().revoke(ROLE, None).await;
     assert!(matches!(denied, Err(Error::Denied { .. })), "{denied:?}");
     client_of("root").roles().revoke(ROLE, None).await.unwrap();
-    stopping(&a).await;
+    wait_stopping(&a).await;
     cluster.stop().await;
 }

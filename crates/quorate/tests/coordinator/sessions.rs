@@ -11,7 +11,7 @@ use quorate_client::{Client, SessionState};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, request_stream, rpc, soon, trailer, until};
+use crate::cluster::{Cluster, malformed_field, request_stream, rpc, with_timeout, trailer, until};
 
 fn worker(name: &str) -> v1::Worker {
     v1::Worker {
@@ -53,7 +53,7 @@ impl SessionStream {
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<ResponseKind>, Status> {
-        Ok(soon(self.responses.message())
+        Ok(with_timeout(self.responses.message())
             .await?
             .map(|response| response.kind.unwrap()))
     }
@@ -117,7 +117,7 @@ async fn wait_until_ended(client: &Client, session: u64) {
         live_sessions(client)
             .await
             .iter()
-            .all(|one| one.session_id != session)
+            .all(|live| live.session_id != session)
             .then_some(())
     })
     .await;
@@ -155,7 +155,7 @@ async fn a_session_survives_a_leader_change_and_can_be_closed() {
     assert_eq!(
         live_sessions(&client).await,
         listed,
-        "the same session, the same epoch"
+        "the session and its epoch must be unchanged"
     );
 
     session.close().await.unwrap();
@@ -171,18 +171,18 @@ async fn a_second_session_of_a_worker_fences_the_first_at_once() {
     let client = cluster.client();
     let mut first = SessionStream::connect(&cluster, 0).await;
     first.send(RequestKind::Open(new_session("q1"))).await;
-    let one = first.opened().await;
-    assert!(!one.resumed && one.session_id > 0 && one.ttl_ms == LONG_TTL_MS);
+    let old = first.opened().await;
+    assert!(!old.resumed && old.session_id > 0 && old.ttl_ms == LONG_TTL_MS);
     first.kept_alive().await;
     first.kept_alive().await;
 
     let mut second = SessionStream::open(&cluster, 0, new_session("q1")).await;
-    let two = second.opened().await;
-    assert!(two.epoch > one.epoch && two.session_id != one.session_id);
-    // The first stream learns of it without sending a keepalive.
+    let new = second.opened().await;
+    assert!(new.epoch > old.epoch && new.session_id != old.session_id);
+    // The first stream learns that it is fenced without sending a keepalive.
     assert_eq!(first.closed().await.why(), Why::Fenced);
-    let mut again = SessionStream::open(&cluster, 0, resume(&one)).await;
-    assert_eq!(again.closed().await.why(), Why::Fenced, "it stays fenced");
+    let mut again = SessionStream::open(&cluster, 0, resume(&old)).await;
+    assert_eq!(again.closed().await.why(), Why::Fenced, "resume is fenced");
     assert_eq!(live_sessions(&client).await.len(), 1);
 
     second.send(RequestKind::Close(v1::CloseSession {})).await;
@@ -214,7 +214,7 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
     );
     drop(old);
 
-    // Both earlier streams broke before this one, so their grace periods are over when this one's is.
+    // Both earlier streams broke before this one, so their grace periods end before this session expires.
     let mut lost = SessionStream::open(&cluster, 0, new_session("lost")).await;
     let lost_session = lost.opened().await.session_id;
     drop(lost);
@@ -222,7 +222,7 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
     let mut names: Vec<String> = live_sessions(&client)
         .await
         .into_iter()
-        .map(|one| one.worker.unwrap().name)
+        .map(|live| live.worker.unwrap().name)
         .collect();
     names.sort();
     assert_eq!(names, ["moved", "resumed"]);
@@ -235,7 +235,7 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
         mut responses,
     } = again;
     drop(requests);
-    assert!(soon(responses.message()).await.unwrap().is_none());
+    assert!(with_timeout(responses.message()).await.unwrap().is_none());
     wait_until_ended(&client, resumed.session_id).await;
     client.close().await;
     cluster.stop().await;
@@ -312,7 +312,7 @@ async fn sessions_survive_a_graceful_restart_of_the_replica() {
     let (closed, ()) = tokio::join!(stream.closed(), stopping);
     assert_eq!((closed.why(), closed.leader), (Why::LeaderChanged, None));
     cluster.start_one(0).await;
-    soon(cluster.at(0).ready()).await.unwrap();
+    with_timeout(cluster.at(0).ready()).await.unwrap();
     let mut stream = SessionStream::open(&cluster, 0, resume(&opened)).await;
     assert!(stream.opened().await.resumed);
     stream.kept_alive().await;
@@ -322,7 +322,7 @@ async fn sessions_survive_a_graceful_restart_of_the_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_streams_end_with_an_error_that_names_the_problem() {
     let cluster = Cluster::start(1).await;
-    let of = |change: fn(&mut v1::OpenSession)| {
+    let open_with = |change: fn(&mut v1::OpenSession)| {
         let mut open = new_session("q1");
         change(&mut open);
         Some(RequestKind::Open(open))
@@ -331,19 +331,19 @@ async fn invalid_streams_end_with_an_error_that_names_the_problem() {
         (Some(RequestKind::KeepAlive(v1::KeepAlive {})), "open"),
         (Some(RequestKind::Close(v1::CloseSession {})), "open"),
         (None, "open"),
-        (of(|open| open.epoch = 3), "open.session_id"),
-        (of(|open| open.session_id = 3), "open.epoch"),
-        (of(|open| open.worker = None), "open.worker"),
+        (open_with(|open| open.epoch = 3), "open.session_id"),
+        (open_with(|open| open.session_id = 3), "open.epoch"),
+        (open_with(|open| open.worker = None), "open.worker"),
         (
-            of(|open| open.worker.as_mut().unwrap().kind = 0),
+            open_with(|open| open.worker.as_mut().unwrap().kind = 0),
             "open.worker.kind",
         ),
         (
-            of(|open| open.worker.as_mut().unwrap().kind = 42),
+            open_with(|open| open.worker.as_mut().unwrap().kind = 42),
             "open.worker.kind",
         ),
         (
-            of(|open| open.worker.as_mut().unwrap().name = "n".repeat(9_999)),
+            open_with(|open| open.worker.as_mut().unwrap().name = "n".repeat(9_999)),
             "open.worker.name",
         ),
     ];

@@ -1,4 +1,5 @@
-//! Shard views as a shard leader receives them, tested through raw streams.
+//! Shard views (the location of each segment of a shard) as a shard leader receives them, tested through raw
+//! streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,6 +65,7 @@ impl QueryNode {
         }
         for shard in update.shards {
             if shard.anew {
+                // This is a full view, which replaces the previous view.
                 self.view.clear();
             }
             let names = shard.nodes.into_iter().map(|node| (node.worker_id, node.name));
@@ -98,6 +100,7 @@ impl QueryNode {
             .extract_if(.., |assignment| is_of_kind(assignment))
             .map(|assignment| v1::WorkReport {
                 work: assignment.work,
+                // `said` is the state that the worker reports.
                 said: Some(ReportedState::Held(assignment.generation)),
             });
         self.reports += 1;
@@ -114,7 +117,7 @@ impl QueryNode {
 }
 
 /// Writes rows into a segment of the first shard, and returns the segment once it is flushed.
-async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut QueryNode) -> u64 {
+async fn flushed_segment(client: &Client, collection_id: u64, fence: Fence, leader: &mut QueryNode) -> u64 {
     let partitions = v1::ListPartitionsRequest {
         collection: "c".to_owned(),
         ..Default::default()
@@ -186,15 +189,15 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     };
     client.query().load_collection(load).await.unwrap();
 
-    let mut one = QueryNode::open(&cluster, "q1").await;
-    one.confirm_held(v1::WorkKind::QueryChannel).await;
-    let segment = flushed(&client, collection_id, fence, &mut one).await;
-    one.wait_for_location(segment, Place::Leader, "").await;
-    one.confirm_held(v1::WorkKind::QuerySegment).await;
-    one.wait_for_location(segment, Place::Node, "q1").await;
-    one.confirm_view().await;
+    let mut q1 = QueryNode::open(&cluster, "q1").await;
+    q1.confirm_held(v1::WorkKind::QueryChannel).await;
+    let segment = flushed_segment(&client, collection_id, fence, &mut q1).await;
+    q1.wait_for_location(segment, Place::Leader, "").await;
+    q1.confirm_held(v1::WorkKind::QuerySegment).await;
+    q1.wait_for_location(segment, Place::Node, "q1").await;
+    q1.confirm_view().await;
 
-    let mut two = QueryNode::open(&cluster, "q2").await;
+    let mut q2 = QueryNode::open(&cluster, "q2").await;
     let to = v1::WhichWorker {
         name: "q2".to_owned(),
         kind: v1::WorkerKind::QueryNode.into(),
@@ -211,16 +214,16 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     };
     let moved = client.workers().move_work(request).await.unwrap();
     assert!(moved.moved, "{moved:?}");
-    two.confirm_held(v1::WorkKind::QuerySegment).await;
-    one.wait_for_location(segment, Place::Node, "q2").await;
-    one.stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
-    while !one.receive().await {}
-    assert!(one.released.is_empty(), "the leader may still search there");
-    one.confirm_view().await;
-    while one.released.is_empty() {
-        one.receive().await;
+    q2.confirm_held(v1::WorkKind::QuerySegment).await;
+    q1.wait_for_location(segment, Place::Node, "q2").await;
+    q1.stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
+    while !q1.receive().await {}
+    assert!(q1.released.is_empty(), "q1 must keep the segment until the new view is confirmed");
+    q1.confirm_view().await;
+    while q1.released.is_empty() {
+        q1.receive().await;
     }
-    assert_eq!(one.released[0].segment_id, segment);
+    assert_eq!(q1.released[0].segment_id, segment);
     client.close().await;
     cluster.stop().await;
 }

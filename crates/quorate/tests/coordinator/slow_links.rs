@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::cluster::{Cluster, receive, rpc, soon};
+use crate::cluster::{Cluster, receive, rpc, with_timeout};
 use crate::etcd;
 
 /// The link carries one chunk from the replica to the client and then pauses, for at most 64 KiB/s.
@@ -40,7 +40,8 @@ struct SlowLink {
 }
 
 impl SlowLink {
-    /// The client sends no pings, and its window is so large that it need not acknowledge a value.
+    /// The client sends no pings, and its window is so large that it sends no window update while it receives
+    /// a value.
     fn channel(&self, cluster: &Cluster) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", cluster.members[0].client_address));
         connect_lazy(&endpoint.unwrap(), Arc::new(self.clone()))
@@ -81,6 +82,7 @@ impl Network for SlowLink {
     }
 }
 
+/// A cluster that tracks the connections of lease holders, and closes those that stop responding.
 async fn with_lease_policy() -> Cluster {
     Cluster::configured(1, |_, builder| {
         builder.leases(LeasePolicy {
@@ -103,7 +105,7 @@ async fn watch_key(channel: Channel) -> Streaming<WatchResponse> {
             ..WatchCreateRequest::default()
         })),
     };
-    let opened = soon(WatchClient::new(channel).watch(stream::iter([create]))).await;
+    let opened = with_timeout(WatchClient::new(channel).watch(stream::iter([create]))).await;
     let mut responses = opened.unwrap().into_inner();
     assert!(receive(&mut responses).await.created);
     responses
@@ -116,7 +118,7 @@ async fn next_value_bytes(responses: &mut Streaming<WatchResponse>) -> usize {
 
 async fn keep_alive(channel: Channel) -> Streaming<LeaseKeepAliveResponse> {
     let mut client = LeaseClient::new(channel);
-    let granted = soon(client.lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })).await;
+    let granted = with_timeout(client.lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })).await;
     let id = granted.unwrap().into_inner().id;
     let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
     let mut responses = rpc(client.lease_keep_alive(requests)).await;
@@ -137,7 +139,7 @@ async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_tr
     put(&cluster, VALUE_BYTES).await;
     let range = etcd::get("key");
     let mut reader = KvClient::new(reader);
-    let (read, event_bytes) = tokio::join!(soon(reader.range(range)), next_value_bytes(&mut events));
+    let (read, event_bytes) = tokio::join!(with_timeout(reader.range(range)), next_value_bytes(&mut events));
     assert_eq!(read.unwrap().into_inner().kvs[0].value.len(), VALUE_BYTES);
     // A closed connection would still have delivered what was in the socket's buffer.
     put(&cluster, 1).await;
@@ -159,7 +161,7 @@ async fn the_rust_client_downloads_a_backup_whose_chunks_take_longer_than_its_de
         .unwrap();
     let mut download = client.snapshots().save().await.unwrap();
     let mut file = Vec::new();
-    while let Some(chunk) = soon(download.chunk()).await.unwrap() {
+    while let Some(chunk) = with_timeout(download.chunk()).await.unwrap() {
         file.extend(chunk);
     }
     let directory = tempfile::tempdir().unwrap();
@@ -185,7 +187,7 @@ async fn a_pause_ends_only_the_connection_that_the_lease_policy_tracks() {
     sleep(Duration::from_secs(8)).await;
     link.is_paused.send_replace(false);
 
-    soon(strict_lease.message()).await.expect_err("it was silent");
+    with_timeout(strict_lease.message()).await.expect_err("the silent lease holder must be disconnected");
     for (cluster, events) in [plain, strict].into_iter().zip(&mut watches) {
         put(&cluster, 1).await;
         assert_eq!(next_value_bytes(events).await, 1);
@@ -201,7 +203,7 @@ async fn the_keepalive_settings_end_the_connection_of_a_silent_client() {
     let began = tokio::time::Instant::now();
     let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     socket.write_all(preface_and_settings).await.unwrap();
-    soon(socket.read_to_end(&mut Vec::new())).await.unwrap();
+    with_timeout(socket.read_to_end(&mut Vec::new())).await.unwrap();
     assert!(began.elapsed() >= 2 * SECOND, "{:?}", began.elapsed());
     cluster.stop().await;
 }

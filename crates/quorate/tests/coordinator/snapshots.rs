@@ -9,7 +9,7 @@ use quorate_api::v1::snapshots_client::SnapshotsClient;
 use tokio::time::Instant;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, LONG, database, soon, trailer, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, with_timeout, trailer, until};
 
 async fn save(
     cluster: &Cluster,
@@ -17,7 +17,7 @@ async fn save(
 ) -> Result<Streaming<v1::SaveSnapshotResponse>, tonic::Status> {
     let mut client = SnapshotsClient::new(cluster.channel(number));
     let request = v1::SaveSnapshotRequest {};
-    Ok(soon(client.save(request)).await?.into_inner())
+    Ok(with_timeout(client.save(request)).await?.into_inner())
 }
 
 /// Writes a few megabytes, so that a backup does not fit into a connection's buffers.
@@ -39,15 +39,15 @@ async fn fill(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     let cluster = Cluster::start(3).await;
-    // Two backups of one state are compared: the leader must not raise the level between them.
+    // Two backups of one state are compared: the leader must not raise the feature level between them.
     cluster.settled().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let status = save(&cluster, follower).await.expect_err("it does not lead");
+    let status = save(&cluster, follower).await.expect_err("a follower serves no backup");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
     assert!(trailer(&status, "quorate-leader-address").is_some(), "{status:?}");
 
     let mut messages = save(&cluster, leader).await.unwrap();
-    let first = soon(messages.message())
+    let first = with_timeout(messages.message())
         .await
         .unwrap()
         .and_then(|message| message.part);
@@ -55,7 +55,7 @@ async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
         panic!("{first:?}");
     };
     let mut bytes = Vec::new();
-    while let Some(message) = soon(messages.message()).await.unwrap() {
+    while let Some(message) = with_timeout(messages.message()).await.unwrap() {
         match message.part {
             Some(Part::Chunk(chunk)) => bytes.extend(chunk),
             other => panic!("{other:?}"),
@@ -79,7 +79,7 @@ async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     assert_eq!(names.len(), 3, "{names:?}");
 
     // The same backup through the library.
-    let backup = cluster.at(leader).replica().backup(Instant::now() + LONG);
+    let backup = cluster.at(leader).replica().backup(Instant::now() + LONG_TIMEOUT);
     let backup = backup.await.unwrap();
     assert_eq!(backup.cluster, contents.cluster);
     std::fs::write(&path, backup.flatten().collect::<Vec<u8>>()).unwrap();

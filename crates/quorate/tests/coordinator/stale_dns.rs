@@ -10,7 +10,7 @@ use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Network, Stream, Tcp};
 use tokio::time::timeout;
 
-use crate::cluster::{LONG, ReservedPorts, database};
+use crate::cluster::{LONG_TIMEOUT, ReservedPorts, database};
 
 /// TCP on which only IP addresses work.
 #[derive(Debug, Clone, Copy)]
@@ -55,10 +55,10 @@ async fn a_client_follows_a_redirect_to_a_stale_name() {
         listed.push(network.member(name).await);
     }
     let mut replicas = Vec::new();
-    for entry in &listed {
+    for member in &listed {
         let store = MemoryStore::open(&MemoryDisk::default(), MemoryLatency::default()).unwrap();
         let builder = Coordinator::builder()
-            .name(entry.name.as_str())
+            .name(member.name.as_str())
             .replicas(listed.iter().map(by_name))
             .store(Arc::new(store))
             .bind("127.0.0.1")
@@ -66,13 +66,13 @@ async fn a_client_follows_a_redirect_to_a_stale_name() {
         replicas.push(builder.start().await.unwrap());
     }
     for replica in &replicas {
-        timeout(LONG, replica.ready()).await.unwrap().unwrap();
+        timeout(LONG_TIMEOUT, replica.ready()).await.unwrap().unwrap();
     }
     let follows = |replica: &Coordinator| !replica.replica().leadership().borrow().is_me;
     let follower = &listed[replicas.iter().position(follows).unwrap()];
     for dns in [BrokenDns::NotFound, BrokenDns::PointToDeadHosts] {
         let client = Client::builder([follower.client_address.clone()]).network(Arc::new(dns));
-        let client = client.deadline(LONG).connect().unwrap();
+        let client = client.deadline(LONG_TIMEOUT).connect().unwrap();
         let created = client.root().create_database(database(&format!("{dns:?}"))).await;
         assert!(created.is_ok(), "{dns:?}: {created:?}");
         client.close().await;

@@ -1,4 +1,4 @@
-//! Stale reads from any replica.
+//! Tests stale reads at every replica. Each returns the response (`answer`) and its age (`leader_contact`).
 
 use std::time::Duration;
 

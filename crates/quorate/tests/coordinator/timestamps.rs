@@ -9,18 +9,18 @@ use quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use crate::cluster::{Cluster, LONG, malformed_field, receive, request_stream, rpc, soon, trailer};
+use crate::cluster::{Cluster, LONG_TIMEOUT, malformed_field, receive, request_stream, rpc, with_timeout, trailer};
 
 type TimestampsClient = v1::timestamps_client::TimestampsClient<tonic::transport::Channel>;
 
-async fn open(
+async fn open_stream(
     cluster: &Cluster,
-    number: usize,
+    replica_index: usize,
 ) -> (
     mpsc::Sender<v1::AllocTimestampRequest>,
     Streaming<v1::AllocTimestampResponse>,
 ) {
-    let mut client = TimestampsClient::new(cluster.channel(number));
+    let mut client = TimestampsClient::new(cluster.channel(replica_index));
     let (requests, outgoing) = request_stream(8_192);
     (requests, rpc(client.alloc_timestamp_stream(outgoing)).await)
 }
@@ -29,19 +29,19 @@ async fn open(
 async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
-    let (requests, mut responses) = open(&cluster, 0).await;
+    let (requests, mut responses) = open_stream(&cluster, 0).await;
     for count in 1..=5_000 {
         requests.send(v1::AllocTimestampRequest { count }).await.unwrap();
     }
-    let mut floor = 0;
+    let mut next_min = 0;
     for count in 1..=5_000 {
         let response = receive(&mut responses).await;
-        assert!(response.first >= floor);
+        assert!(response.first >= next_min);
         assert_eq!(response.count, count);
-        floor = response.first + u64::from(count);
+        next_min = response.first + u64::from(count);
     }
     drop(requests);
-    assert_eq!(soon(responses.message()).await.unwrap(), None);
+    assert_eq!(with_timeout(responses.message()).await.unwrap(), None);
 
     for count in [0, TIMESTAMPS_PER_REQUEST_MAX + 1, u32::MAX] {
         let request = v1::AllocTimestampRequest { count };
@@ -50,16 +50,16 @@ async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
             malformed_field(&unary.alloc_timestamp(request).await.unwrap_err()),
             "count"
         );
-        let (requests, mut responses) = open(&cluster, 0).await;
+        let (requests, mut responses) = open_stream(&cluster, 0).await;
         for count in [TIMESTAMPS_PER_REQUEST_MAX, count, 1] {
             requests.send(v1::AllocTimestampRequest { count }).await.unwrap();
         }
         assert!(
-            soon(responses.message()).await.unwrap().is_some(),
+            with_timeout(responses.message()).await.unwrap().is_some(),
             "the request before the invalid one succeeds"
         );
         assert_eq!(
-            malformed_field(&soon(responses.message()).await.unwrap_err()),
+            malformed_field(&with_timeout(responses.message()).await.unwrap_err()),
             "count"
         );
     }
@@ -71,7 +71,7 @@ async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_redirects_and_a_stream_ends_with_its_leader() {
+async fn a_follower_redirects_and_a_stream_ends_when_leadership_moves() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -81,11 +81,11 @@ async fn a_follower_redirects_and_a_stream_ends_with_its_leader() {
     let address = cluster.members[leader].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
 
-    let (requests, mut responses) = open(&cluster, leader).await;
+    let (requests, mut responses) = open_stream(&cluster, leader).await;
     requests.send(request).await.unwrap();
-    assert!(soon(responses.message()).await.unwrap().is_some());
+    assert!(with_timeout(responses.message()).await.unwrap().is_some());
     let next = cluster.transfer().await;
-    let redirect = soon(responses.message()).await.unwrap_err();
+    let redirect = with_timeout(responses.message()).await.unwrap_err();
     let address = cluster.members[next].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
     cluster.stop().await;
@@ -98,17 +98,17 @@ async fn timestamps_increase_for_all_clients_across_planned_leader_changes() {
     let clients: Vec<Client> = (0..3).map(|_| cluster.client()).collect();
     let load = TimestampLoad::start(&clients, (0..90).map(|task| if task < 80 { 1 } else { 10_000 }));
     for round in 0..4 {
-        load.progress(5_000, LONG).await.unwrap();
+        load.progress(5_000, LONG_TIMEOUT).await.unwrap();
         if round % 2 == 0 {
             cluster.transfer().await;
         } else {
             let leader = cluster.leader().await;
             cluster.stop_one(leader).await;
             cluster.start_one(leader).await;
-            soon(cluster.at(leader).ready()).await.unwrap();
+            with_timeout(cluster.at(leader).ready()).await.unwrap();
         }
     }
-    load.progress(5_000, LONG).await.unwrap();
+    load.progress(5_000, LONG_TIMEOUT).await.unwrap();
     let stats = load.stats();
     println!(
         "{} responses, the longest pause {:?}",
@@ -136,7 +136,7 @@ async fn concurrent_callers_get_distinct_ids_from_few_log_entries() {
     }
     assert_eq!(all.len(), 500_500);
     let position = cluster.at(0).replica().read_stale().unwrap().image.position();
-    assert!(position.unwrap().0 < 100, "a thousand callers, and {position:?}");
+    assert!(position.unwrap().0 < 100, "too many log entries: {position:?}");
     assert!(matches!(ids.take(0).await, Err(Error::Invalid { .. })));
     client.close().await;
     cluster.stop().await;

@@ -15,10 +15,9 @@ use tokio::runtime::{Builder, Runtime};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, ReservedPorts, database, rpc, soon, until};
+use crate::cluster::{Cluster, ReservedPorts, database, rpc, with_timeout, until};
 use crate::etcd;
 
-/// A CA and the directory of its files.
 pub(crate) struct TestCa {
     authority: Authority,
     directory: TempDir,
@@ -80,14 +79,12 @@ fn etcd_client(cluster: &Cluster, files: &quorate_client::TlsFiles) -> KvClient<
     KvClient::new(quorate_host::connect_lazy(&endpoint, network))
 }
 
-/// The value of a key, by etcd's API.
 async fn value(client: &mut KvClient<Channel>, key: &str) -> Result<Vec<u8>, Status> {
     let request = etcd::get(key);
-    let found = soon(client.range(request)).await?.into_inner();
+    let found = with_timeout(client.range(request)).await?.into_inner();
     Ok(found.kvs[0].value.to_vec())
 }
 
-/// Returns the error of a client that cannot connect.
 async fn connection_error(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -> String {
     let client = client(cluster, files).with_deadline(Duration::from_millis(700));
     let error = client
@@ -124,7 +121,7 @@ async fn a_cluster_with_tls_serves_only_trusted_clients() {
             "asks for a certificate, and none was given",
         ),
         (
-            "of another CA",
+            "certificate from another CA",
             Some(authority.client(Some(&authority.paths("replica")))),
             "does not trust the CA of this side's",
         ),
@@ -147,7 +144,7 @@ async fn a_cluster_with_tls_serves_only_trusted_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_with_tls_reports_that_the_cluster_has_none() {
+async fn a_client_with_tls_reports_that_the_cluster_has_no_tls() {
     let cluster = Cluster::start(1).await;
     let line = connection_error(&cluster, Some(TestCa::new("cluster").client(None))).await;
     assert!(line.contains("check that it has TLS enabled"), "{line}");
@@ -163,7 +160,7 @@ async fn is_disconnected(network: &dyn Network, address: &str, greeting: &[u8]) 
         let mut response = [0; 64];
         stream.read_exact(&mut response).await
     };
-    let result: io::Result<usize> = soon(exchange).await;
+    let result: io::Result<usize> = with_timeout(exchange).await;
     result.is_err()
 }
 
@@ -182,11 +179,11 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
             .unwrap()
             .network(Arc::new(Tcp))
     };
-    let theirs = other.paths("replica");
+    let foreign_cert = other.paths("replica");
     let untrusted: [(&str, Arc<dyn Network>); 3] = [
         ("without TLS", Arc::new(Tcp)),
         ("without a certificate", trusting(None)),
-        ("of another CA", trusting(Some(&theirs))),
+        ("certificate from another CA", trusting(Some(&foreign_cert))),
     ];
     let hello = [&b"QUORLIVE"[..], &[0; 56]].concat();
     let preface = [
@@ -244,7 +241,7 @@ async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() 
         .await
         .unwrap()
         .unwrap();
-    soon(moved.ready()).await.unwrap();
+    with_timeout(moved.ready()).await.unwrap();
     cluster.put(leader, moved);
     while cluster.leader().await != leader {
         cluster.transfer_to(leader).await;
@@ -259,14 +256,14 @@ async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() 
     drop(dead);
     client.root().create_database(database("after")).await.unwrap();
     let successor = cluster.leader().await;
-    let change = until("the change is known", || async {
+    let change = until("the successor reports the leader change", || async {
         cluster.at(successor).replica().status().last_change
     })
     .await;
     assert_eq!(change.reason.name(), "crash", "{change:?}");
 
     cluster.start_one(leader).await;
-    soon(cluster.at(leader).ready()).await.unwrap();
+    with_timeout(cluster.at(leader).ready()).await.unwrap();
     client.close().await;
     cluster.stop().await;
 }

@@ -7,7 +7,7 @@ use quorate_api::v1::watch_client::WatchClient;
 use quorate_client::{OnCompaction, Watch, WatchItem};
 use tonic::Streaming;
 
-use crate::cluster::{Cluster, collection, database, malformed_field, receive, rpc, schema, soon};
+use crate::cluster::{Cluster, collection, database, malformed_field, receive, rpc, schema, with_timeout};
 
 fn with_state(kinds: &[v1::ResourceKind]) -> v1::WatchRequest {
     let kinds = kinds.iter().map(|kind| i32::from(*kind)).collect();
@@ -41,7 +41,7 @@ fn name_of(resource: &v1::Resource) -> String {
 async fn synced(watch: &mut Watch) -> (Vec<String>, u64) {
     let mut names = Vec::new();
     loop {
-        match soon(watch.next()).await.unwrap().unwrap() {
+        match with_timeout(watch.next()).await.unwrap().unwrap() {
             WatchItem::Events { events, .. } => {
                 names.extend(events.iter().map(|event| name_of(event.after.as_ref().unwrap())));
             }
@@ -52,7 +52,7 @@ async fn synced(watch: &mut Watch) -> (Vec<String>, u64) {
 }
 
 async fn next_events(watch: &mut Watch) -> Vec<v1::Event> {
-    match soon(watch.next()).await.unwrap().unwrap() {
+    match with_timeout(watch.next()).await.unwrap().unwrap() {
         WatchItem::Events { events, .. } => events,
         other => panic!("{other:?}"),
     }
@@ -168,7 +168,7 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
         assert_eq!(again, ["d1", "d2", "d3"], "replica {number}");
     }
 
-    // From a revision that is still to come.
+    // A watch can start at a future revision.
     let mut stream = watch_at(&cluster, cluster.leader().await, from_revision(revisions[3] + 2)).await;
     let first = receive(&mut stream).await;
     assert_eq!((first.synced, first.revision), (true, revisions[3] + 1));
@@ -188,12 +188,12 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
     let client = cluster.client();
     let root = client.root();
     let mut all = watch_at(&cluster, 0, from_revision(0)).await;
-    let others = v1::WatchRequest {
+    let sessions_only = v1::WatchRequest {
         kinds: vec![v1::ResourceKind::Session.into()],
         ..from_revision(0)
     };
-    let mut others = watch_at(&cluster, 0, others).await;
-    let first = receive(&mut others).await;
+    let mut sessions_only = watch_at(&cluster, 0, sessions_only).await;
+    let first = receive(&mut sessions_only).await;
     receive(&mut all).await;
 
     root.create_collection(collection("books")).await.unwrap();
@@ -233,7 +233,7 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
     .into();
     assert_eq!(seen, want);
     // No event matched the filter, but the watch still reports its progress.
-    let progress = receive(&mut others).await;
+    let progress = receive(&mut sessions_only).await;
     assert_eq!(
         (progress.revision, progress.events.len(), progress.synced),
         (r + 3, 0, false)
@@ -266,7 +266,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     // This watch is not read meanwhile, and must not block the writes.
     let mut slow = watch_at(&cluster, 0, from_revision(0)).await;
     let began = receive(&mut slow).await.revision;
-    // Each makes more than eight thousand changes; history keeps 65,536.
+    // Each round makes more than eight thousand changes; history keeps 65,536.
     for round in 0..10 {
         root.create_collection(many_partitions(&format!("c{round}")))
             .await
@@ -286,22 +286,23 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
         .position
         .unwrap();
     let mut stream = watch_at(&cluster, 0, from_revision(1)).await;
-    let floor = loop {
+    let oldest = loop {
         let message = receive(&mut stream).await;
         if let Some(cancelled) = message.cancelled {
             assert!(!cancelled.why.is_empty());
             break cancelled.compacted_below;
         }
     };
-    assert!(floor > 1 && floor <= latest.revision, "{floor}");
+    assert!(oldest > 1 && oldest <= latest.revision, "{oldest}");
     assert!(
-        soon(stream.message()).await.unwrap().is_none(),
+        with_timeout(stream.message()).await.unwrap().is_none(),
         "that was the last message"
     );
 
-    // From the floor on, all changes are available, and no revision is split across messages.
-    let mut stream = watch_at(&cluster, 0, from_revision(floor)).await;
-    let mut next = floor;
+    // From the oldest retained revision on, all changes are available, and no revision is split across
+    // messages.
+    let mut stream = watch_at(&cluster, 0, from_revision(oldest)).await;
+    let mut next = oldest;
     while next <= latest.revision {
         let message = receive(&mut stream).await;
         let mut events: BTreeMap<u64, usize> = BTreeMap::new();
@@ -313,7 +314,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
             assert_eq!(
                 (revision, count),
                 (next, 4_097),
-                "a collection and its partitions"
+                "each revision has the events of a collection and its 4,096 partitions"
             );
             next += 1;
         }
@@ -336,7 +337,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
         if last == latest.revision {
             // Buffers were large enough to hold it all.
             break v1::WatchCancelled {
-                compacted_below: floor,
+                compacted_below: oldest,
                 why: String::new(),
             };
         }
@@ -346,7 +347,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     // With `OnCompaction::Restart`, the client starts again from the current state.
     let mut watch = client.watch(from_revision(1), OnCompaction::Restart);
     assert!(matches!(
-        soon(watch.next()).await.unwrap().unwrap(),
+        with_timeout(watch.next()).await.unwrap().unwrap(),
         WatchItem::Reset
     ));
     let (names, _) = synced(&mut watch).await;
@@ -385,7 +386,7 @@ async fn a_large_state_comes_in_bounded_messages_and_is_whole() {
     ids.dedup();
     assert_eq!(ids.len(), 4_096);
     revisions.dedup();
-    assert_eq!(revisions.len(), 1, "all of one revision");
+    assert_eq!(revisions.len(), 1, "all messages must have the same revision");
     client.close().await;
     cluster.stop().await;
 }

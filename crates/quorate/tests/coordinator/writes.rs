@@ -7,12 +7,12 @@ use quorate_api::{decode_status, v1};
 use tokio::sync::mpsc;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, collection, malformed_field, receive, request_stream, rpc, soon, trailer};
+use crate::cluster::{Cluster, collection, malformed_field, receive, request_stream, rpc, with_timeout, trailer};
 
 /// Large enough for all writes of a test.
 const QUEUE_CAPACITY: usize = 4_096;
 
-async fn open(
+async fn open_stream(
     cluster: &Cluster,
     number: usize,
 ) -> (mpsc::Sender<v1::WriteRequest>, Streaming<v1::WriteResponse>) {
@@ -43,7 +43,7 @@ async fn ten_thousand_writes_of_the_client_are_each_executed_once() {
     }
     let mut ids = Vec::new();
     for response in responses {
-        ids.push(soon(response).await.unwrap().unwrap().first);
+        ids.push(with_timeout(response).await.unwrap().unwrap().first);
     }
     ids.sort_unstable();
     ids.dedup();
@@ -57,7 +57,7 @@ async fn ten_thousand_writes_of_the_client_are_each_executed_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_are_applied_in_order_and_the_stream_ends_after_the_last_response() {
     let cluster = Cluster::start(1).await;
-    let (requests, mut responses) = open(&cluster, 0).await;
+    let (requests, mut responses) = open_stream(&cluster, 0).await;
     for tag in 0..3_000 {
         requests
             .send(v1::WriteRequest {
@@ -68,18 +68,18 @@ async fn writes_are_applied_in_order_and_the_stream_ends_after_the_last_response
             .unwrap();
     }
     drop(requests);
-    let mut firsts = Vec::new();
-    while let Some(response) = soon(responses.message()).await.unwrap() {
+    let mut first_ids = Vec::new();
+    while let Some(response) = with_timeout(responses.message()).await.unwrap() {
         let Some(Answer::AllocId(ids)) = response.answer else {
             panic!("{response:?}");
         };
-        firsts.push((response.tag, ids.first));
+        first_ids.push((response.tag, ids.first));
     }
-    assert_eq!(firsts.len(), 3_000);
-    firsts.sort_unstable();
+    assert_eq!(first_ids.len(), 3_000);
+    first_ids.sort_unstable();
     assert!(
-        firsts.windows(2).all(|pair| pair[0].1 + 1 == pair[1].1),
-        "ids follow the tags"
+        first_ids.windows(2).all(|pair| pair[0].1 + 1 == pair[1].1),
+        "ids must increase in the order of the requests"
     );
     cluster.stop().await;
 }
@@ -87,7 +87,7 @@ async fn writes_are_applied_in_order_and_the_stream_ends_after_the_last_response
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
     let cluster = Cluster::start(1).await;
-    let (requests, mut responses) = open(&cluster, 0).await;
+    let (requests, mut responses) = open_stream(&cluster, 0).await;
     let bad_enum = v1::CreateCollectionRequest {
         consistency_level: 99,
         ..collection("x")
@@ -101,7 +101,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
         request: Some(unregistered),
         count: 1,
     };
-    let missing = v1::DropDatabaseRequest {
+    let name_too_long = v1::DropDatabaseRequest {
         name: "n".repeat(300),
         request: None,
     };
@@ -111,7 +111,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
         Some(Write::CreateCollection(bad_enum)),
         allocate(0),
         Some(Write::AllocId(unregistered)),
-        Some(Write::DropDatabase(missing)),
+        Some(Write::DropDatabase(name_too_long)),
         Some(Write::CreateCollection(collection("fine"))),
     ];
     for (tag, write) in (0..).zip(writes) {
@@ -154,7 +154,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_ends_with_a_redirect_when_its_replica_loses_leadership() {
     let cluster = Cluster::start(3).await;
-    let (requests, mut responses) = open(&cluster, cluster.leader().await).await;
+    let (requests, mut responses) = open_stream(&cluster, cluster.leader().await).await;
     requests
         .send(v1::WriteRequest {
             tag: 1,
@@ -165,7 +165,7 @@ async fn a_stream_ends_with_a_redirect_when_its_replica_loses_leadership() {
     assert_eq!(receive(&mut responses).await.tag, 1);
     let leader = cluster.transfer().await;
     let status = loop {
-        match soon(responses.message()).await {
+        match with_timeout(responses.message()).await {
             Ok(Some(_)) => {}
             Ok(None) => panic!("the stream ended without a redirect"),
             Err(status) => break status,

@@ -1,11 +1,11 @@
-//! Bad input for `Root` and `StaleRoot`.
+//! Invalid requests and their expected errors, for the gRPC services `Root` and `StaleRoot`.
 
 use quorate_api::v1;
 
-use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
+use super::{BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
 use crate::cluster::schema;
 
-pub(super) fn rows() -> Vec<Row> {
+pub(super) fn cases() -> Vec<Case> {
     let groups = [databases(), collections(), partitions(), aliases()];
     groups.into_iter().flatten().collect()
 }
@@ -29,8 +29,8 @@ fn fields(fields: Vec<v1::Field>) -> Option<v1::Schema> {
     })
 }
 
-fn databases() -> Vec<Row> {
-    rows! {
+fn databases() -> Vec<Case> {
+    cases! {
         "no name" CreateDatabaseRequest {}
             => InvalidArgument, "INVALID_NAME", "the database name \"\" is empty";
         "a long name" CreateDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
@@ -47,11 +47,11 @@ fn databases() -> Vec<Row> {
         "a long name" DropDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "the default database" DropDatabaseRequest {}
             => FailedPrecondition, "DATABASE_IS_DEFAULT", "cannot be dropped";
-        "one with collections" DropDatabaseRequest { name: n("db") }
+        "a database with collections" DropDatabaseRequest { name: n("db") }
             => FailedPrecondition, "DATABASE_NOT_EMPTY", "the database \"db\" still has collections";
 
         "a long name" AlterDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" AlterDatabaseRequest { name: n("none") }
+        "an unknown database" AlterDatabaseRequest { name: n("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "many keys" AlterDatabaseRequest { remove: many(n("k")) }
             => InvalidArgument, "remove", "has 10000 entries; at most 64 are allowed";
@@ -60,21 +60,21 @@ fn databases() -> Vec<Row> {
         } => InvalidArgument, "INVALID_PARAMETER", "remove.k is both set and removed";
 
         "a long name" DescribeDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" DescribeDatabaseRequest { name: n("none") }
+        "an unknown database" DescribeDatabaseRequest { name: n("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "a long name" HasDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
 
         "a long page" ListDatabasesRequest { page: long_page() }
             => InvalidArgument, "INVALID_PARAMETER", "page.rows must be from 0 to 1000";
         "an invalid page token" ListDatabasesRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
         "a long token" ListDatabasesRequest { page: long_token() }
             => InvalidArgument, "page.token", "has 10000 bytes; at most 1024 are allowed";
     }
 }
 
-fn collections() -> Vec<Row> {
-    rows! {
+fn collections() -> Vec<Case> {
+    cases! {
         "a long name" CreateCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "no schema" CreateCollectionRequest { name: n("x") } => InvalidArgument, "schema", "is missing";
         "no fields" CreateCollectionRequest { name: n("x"), schema: fields(vec![]) }
@@ -94,7 +94,7 @@ fn collections() -> Vec<Row> {
         "a long name" DropCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "an alias" DropCollectionRequest { name: n("novels") }
             => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "the name is an alias";
-        "one with an alias" DropCollectionRequest { name: n("books") }
+        "a collection with an alias" DropCollectionRequest { name: n("books") }
             => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "aliases point at the collection";
 
         "a long name" AlterCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
@@ -102,12 +102,12 @@ fn collections() -> Vec<Row> {
             => InvalidArgument, "description", "has 10000 bytes; at most 1024 are allowed";
         "many keys" AlterCollectionRequest { name: n("books"), remove: many(n("k")) }
             => InvalidArgument, "remove", "has 10000 entries; at most 64 are allowed";
-        "an unknown one" AlterCollectionRequest { name: n("none") }
+        "an unknown collection" AlterCollectionRequest { name: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\" in database \"default\"";
 
         "a long name" RenameCollectionRequest { name: n("papers"), new_name: long() }
             => InvalidArgument, "new_name", TOO_LONG;
-        "an unknown one" RenameCollectionRequest { name: n("none"), new_name: n("x") }
+        "an unknown collection" RenameCollectionRequest { name: n("none"), new_name: n("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\" in database \"default\"";
         "an unknown database" RenameCollectionRequest {
             name: n("papers"), new_name: n("x"), new_database: n("none"),
@@ -130,12 +130,12 @@ fn collections() -> Vec<Row> {
         "an unknown database" ListCollectionsRequest { database: n("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "an invalid page token" ListCollectionsRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }
 
-fn partitions() -> Vec<Row> {
-    rows! {
+fn partitions() -> Vec<Case> {
+    cases! {
         "a long name" CreatePartitionRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
         "an invalid name" CreatePartitionRequest { collection: n("books"), name: n("a b") }
@@ -152,7 +152,7 @@ fn partitions() -> Vec<Row> {
 
         "a long name" DescribePartitionRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" DescribePartitionRequest { collection: n("books"), name: n("none") }
+        "an unknown partition" DescribePartitionRequest { collection: n("books"), name: n("none") }
             => NotFound, "PARTITION_NOT_FOUND", "there is no partition \"none\" in collection \"books\"";
         "a long name" HasPartitionRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
@@ -163,19 +163,19 @@ fn partitions() -> Vec<Row> {
         "an unknown collection" ListPartitionsRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
         "an invalid page token" ListPartitionsRequest { collection: n("books"), page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }
 
-fn aliases() -> Vec<Row> {
-    rows! {
+fn aliases() -> Vec<Case> {
+    cases! {
         "a long name" CreateAliasRequest { collection: n("books"), alias: long() }
             => InvalidArgument, "alias", TOO_LONG;
         "an unknown collection" CreateAliasRequest { collection: n("none"), alias: n("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
         "the name of a collection" CreateAliasRequest { collection: n("books"), alias: n("papers") }
             => FailedPrecondition, "ALIAS_COLLECTION_CONFLICT", "is already named \"papers\"; choose another";
-        "one that points elsewhere" CreateAliasRequest { collection: n("papers"), alias: n("novels") }
+        "an alias that points elsewhere" CreateAliasRequest { collection: n("papers"), alias: n("novels") }
             => AlreadyExists, "ALIAS_EXISTS", "points at collection \"books\"; alter it to move it";
 
         "a long name" DropAliasRequest { alias: long() } => InvalidArgument, "alias", TOO_LONG;
@@ -184,13 +184,13 @@ fn aliases() -> Vec<Row> {
 
         "a long name" AlterAliasRequest { collection: n("books"), alias: long() }
             => InvalidArgument, "alias", TOO_LONG;
-        "an unknown one" AlterAliasRequest { collection: n("books"), alias: n("none") }
+        "an unknown alias" AlterAliasRequest { collection: n("books"), alias: n("none") }
             => NotFound, "ALIAS_NOT_FOUND", "there is no alias \"none\" in database \"default\"";
         "an unknown collection" AlterAliasRequest { collection: n("none"), alias: n("novels") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
 
         "a long name" DescribeAliasRequest { alias: long() } => InvalidArgument, "alias", TOO_LONG;
-        "an unknown one" DescribeAliasRequest { alias: n("none") }
+        "an unknown alias" DescribeAliasRequest { alias: n("none") }
             => NotFound, "ALIAS_NOT_FOUND", "there is no alias \"none\" in database \"default\"";
         "a long name" HasAliasRequest { alias: long() } => InvalidArgument, "alias", TOO_LONG;
 
@@ -198,6 +198,6 @@ fn aliases() -> Vec<Row> {
         "an unknown collection" ListAliasesRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
         "an invalid page token" ListAliasesRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }

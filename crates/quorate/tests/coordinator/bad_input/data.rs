@@ -1,15 +1,15 @@
-//! Bad input for `Data`.
+//! Invalid requests and their expected errors, for the gRPC service `Data`.
 
 use quorate_api::v1;
 use quorate_api::v1::SegmentState;
 
-use super::{Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, unregistered_id};
+use super::{Fixture, BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, unregistered_id};
 
 const NO_COLLECTION: &str = "there is no collection with id 999999";
 const NO_SEGMENT: &str = "there is no segment 999999 in collection";
 const TOO_MANY: &str = "has 10000 entries; at most 256 are allowed";
 
-pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
+pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
     let groups = [
         segments(fixture),
         flushes(fixture),
@@ -20,13 +20,13 @@ pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
     groups.into_iter().flatten().collect()
 }
 
-fn segments(fixture: &Fixture) -> Vec<Row> {
+fn segments(fixture: &Fixture) -> Vec<Case> {
     let books = fixture.books;
-    let read = |segment_id| v1::CompactionInput {
+    let input = |segment_id| v1::CompactionInput {
         segment_id,
         version: 0,
     };
-    rows! {
+    cases! {
         "too many allocations" AssignSegmentRequest { wanted: many(v1::WantedRows::default()) }
             => InvalidArgument, "wanted", TOO_MANY;
         "zero rows" AssignSegmentRequest { wanted: vec![v1::WantedRows::default()] }
@@ -34,30 +34,30 @@ fn segments(fixture: &Fixture) -> Vec<Row> {
 
         "no inputs" CompleteCompactionRequest { collection_id: books }
             => InvalidArgument, "INVALID_PARAMETER", "inputs is empty";
-        "many inputs" CompleteCompactionRequest { collection_id: books, inputs: many(read(1)) }
+        "many inputs" CompleteCompactionRequest { collection_id: books, inputs: many(input(1)) }
             => InvalidArgument, "inputs", TOO_MANY;
-        "an input twice" CompleteCompactionRequest { collection_id: books, inputs: vec![read(1), read(1)] }
+        "an input twice" CompleteCompactionRequest { collection_id: books, inputs: vec![input(1), input(1)] }
             => InvalidArgument, "INVALID_PARAMETER", "are named twice";
-        "an unknown collection" CompleteCompactionRequest { collection_id: UNKNOWN, inputs: vec![read(1)] }
+        "an unknown collection" CompleteCompactionRequest { collection_id: UNKNOWN, inputs: vec![input(1)] }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "an unknown input" CompleteCompactionRequest { collection_id: books, inputs: vec![read(UNKNOWN)] }
+        "an unknown input" CompleteCompactionRequest { collection_id: books, inputs: vec![input(UNKNOWN)] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
         "an input that still grows" CompleteCompactionRequest {
-            collection_id: books, inputs: vec![read(fixture.growing)],
+            collection_id: books, inputs: vec![input(fixture.growing)],
         } => Aborted, "SEGMENT_CHANGED", "has changed since the compaction read it";
 
         "an unknown collection" DropSegmentsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "an unknown one" DropSegmentsRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
+        "an unknown segment" DropSegmentsRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
-        "many" DropSegmentsRequest { collection_id: books, segment_ids: many(1) }
+        "many segments" DropSegmentsRequest { collection_id: books, segment_ids: many(1) }
             => InvalidArgument, "segment_ids", TOO_MANY;
     }
 }
 
-fn flushes(fixture: &Fixture) -> Vec<Row> {
+fn flushes(fixture: &Fixture) -> Vec<Case> {
     let books = fixture.books;
-    rows! {
+    cases! {
         "an unknown collection" FlushRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown segment" FlushRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
@@ -83,7 +83,7 @@ fn flushes(fixture: &Fixture) -> Vec<Row> {
     }
 }
 
-fn saves(fixture: &Fixture) -> Vec<Row> {
+fn saves(fixture: &Fixture) -> Vec<Case> {
     let (books, consumer, other) = (fixture.books, &fixture.data_node, &fixture.query_node);
     let with_state = |state: SegmentState| {
         vec![v1::SavedSegment {
@@ -106,7 +106,7 @@ fn saves(fixture: &Fixture) -> Vec<Row> {
             ..Default::default()
         }]
     };
-    rows! {
+    cases! {
         "many segments" SaveBinlogPathsRequest { segments: many(v1::SavedSegment::default()) }
             => InvalidArgument, "segments", TOO_MANY;
         "many binlogs" SaveBinlogPathsRequest { segments: written(10_000) }
@@ -116,7 +116,7 @@ fn saves(fixture: &Fixture) -> Vec<Row> {
         "another epoch" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch + 1, collection_id: books,
         } => Aborted, "SESSION_FENCED", "has ended";
-        "another's channel" SaveBinlogPathsRequest {
+        "another worker's channel" SaveBinlogPathsRequest {
             session_id: other.session_id, epoch: other.epoch, collection_id: books,
         } => Aborted, "CHANNEL_NOT_HELD", "is not assigned the channel of shard 0";
         "an unknown collection" SaveBinlogPathsRequest {
@@ -137,7 +137,7 @@ fn saves(fixture: &Fixture) -> Vec<Row> {
     }
 }
 
-fn checkpoints(fixture: &Fixture) -> Vec<Row> {
+fn checkpoints(fixture: &Fixture) -> Vec<Case> {
     let consumer = &fixture.data_node;
     let long_id = v1::Checkpoint {
         message_id: long().into_bytes(),
@@ -147,7 +147,7 @@ fn checkpoints(fixture: &Fixture) -> Vec<Row> {
         checkpoint: Some(long_id),
         ..Default::default()
     };
-    rows! {
+    cases! {
         "many channels" UpdateChannelCheckpointRequest { channels: many(v1::ChannelCheckpoint::default()) }
             => InvalidArgument, "channels", TOO_MANY;
         "no checkpoint" UpdateChannelCheckpointRequest { channels: vec![v1::ChannelCheckpoint::default()] }
@@ -162,9 +162,9 @@ fn checkpoints(fixture: &Fixture) -> Vec<Row> {
     }
 }
 
-fn reads(fixture: &Fixture) -> Vec<Row> {
+fn reads(fixture: &Fixture) -> Vec<Case> {
     let books = fixture.books;
-    rows! {
+    cases! {
         "an unknown segment" GetSegmentInfoRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
         "many segments" GetSegmentInfoRequest { collection_id: books, segment_ids: many(1) }
@@ -179,7 +179,7 @@ fn reads(fixture: &Fixture) -> Vec<Row> {
         "many states" ListSegmentsRequest { collection_id: books, states: many(1) }
             => InvalidArgument, "states", "has 10000 entries; at most 5 are allowed";
         "an invalid page token" ListSegmentsRequest { collection_id: books, page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "an unknown collection" GetCollectionStatisticsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -189,13 +189,13 @@ fn reads(fixture: &Fixture) -> Vec<Row> {
         "an unknown collection" ListChannelsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an invalid page token" ListChannelsRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "an unknown collection" GetRecoveryInfoRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown shard" GetRecoveryInfoRequest { collection_id: books, shard: 99 }
             => NotFound, "CHANNEL_NOT_FOUND", "has no shard 99";
         "an invalid page token" GetRecoveryInfoRequest { collection_id: books, page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }

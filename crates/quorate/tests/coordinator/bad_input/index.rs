@@ -1,18 +1,18 @@
-//! Bad input for `Index`.
+//! Invalid requests and their expected errors, for the gRPC service `Index`.
 
-use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
+use super::{BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
 const NO_INDEX: &str = "there is no index \"none\" in collection \"books\"";
 const NO_NAME: &str = "is empty; name the index";
 
-pub(super) fn rows() -> Vec<Row> {
+pub(super) fn cases() -> Vec<Case> {
     let groups = [writes(), reads()];
     groups.into_iter().flatten().collect()
 }
 
-fn writes() -> Vec<Row> {
-    rows! {
+fn writes() -> Vec<Case> {
+    cases! {
         "a long name" CreateIndexRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
         "no type" CreateIndexRequest { collection: n("books"), field: n("vector") }
@@ -24,16 +24,16 @@ fn writes() -> Vec<Row> {
         "an unknown field" CreateIndexRequest {
             collection: n("books"), field: n("none"), index_type: n("HNSW"),
         } => InvalidArgument, "INVALID_INDEX", "\"none\": the collection has no such field";
-        "a type for other fields" CreateIndexRequest {
+        "an index type that does not suit the field" CreateIndexRequest {
             collection: n("books"), field: n("id"), index_type: n("HNSW"),
         } => InvalidArgument, "INVALID_INDEX", "\"id\": this index type does not support this field";
-        "a field that has one" CreateIndexRequest {
+        "a field that has an index" CreateIndexRequest {
             collection: n("books"), field: n("vector"), index_type: n("FLAT"),
         } => AlreadyExists, "INDEX_EXISTS", "its field already has another index";
 
         "a long name" AlterIndexRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" AlterIndexRequest { collection: n("books"), name: n("none") }
+        "an unknown index" AlterIndexRequest { collection: n("books"), name: n("none") }
             => NotFound, "INDEX_NOT_FOUND", NO_INDEX;
         "many parameters" AlterIndexRequest {
             collection: n("books"), name: n("vector"), remove: many(n("k")),
@@ -49,30 +49,30 @@ fn writes() -> Vec<Row> {
     }
 }
 
-fn reads() -> Vec<Row> {
-    rows! {
+fn reads() -> Vec<Case> {
+    cases! {
         "no name" DescribeIndexRequest { collection: n("books") } => InvalidArgument, "name", NO_NAME;
         "a long name" DescribeIndexRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" DescribeIndexRequest { collection: n("books"), name: n("none") }
+        "an unknown index" DescribeIndexRequest { collection: n("books"), name: n("none") }
             => NotFound, "INDEX_NOT_FOUND", NO_INDEX;
 
         "a long name" ListIndexesRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" ListIndexesRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an invalid page token" ListIndexesRequest { collection: n("books"), page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "no name" GetIndexBuildProgressRequest { collection: n("books") } => InvalidArgument, "name", NO_NAME;
         "a long name" GetIndexBuildProgressRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" GetIndexBuildProgressRequest { collection: n("books"), name: n("none") }
+        "an unknown index" GetIndexBuildProgressRequest { collection: n("books"), name: n("none") }
             => NotFound, "INDEX_NOT_FOUND", NO_INDEX;
 
         "no name" GetSegmentIndexStateRequest { collection: n("books") } => InvalidArgument, "name", NO_NAME;
         "a long name" GetSegmentIndexStateRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" GetSegmentIndexStateRequest { collection: n("books"), name: n("none") }
+        "an unknown index" GetSegmentIndexStateRequest { collection: n("books"), name: n("none") }
             => NotFound, "INDEX_NOT_FOUND", NO_INDEX;
         "many segments" GetSegmentIndexStateRequest {
             collection: n("books"), name: n("vector"), segment_ids: many(1),

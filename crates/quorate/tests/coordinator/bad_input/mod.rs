@@ -2,22 +2,22 @@
 //! characters, lists of 10,000 entries, and missing fields. Each error must have the right code, name the
 //! field or the reason, and explain what is wrong.
 //!
-//! A row is a request and its expected error. It is sent to every method that takes that request type, so
-//! `StaleRoot` gets the rows of `Root`. A method that no row reaches fails the test. Bytes that are not a
-//! valid message are tested in `hostile`.
+//! A case is a request and its expected error. It is sent to every method that takes that request type, so
+//! `StaleRoot` gets the cases of `Root`. A method that has no case fails the test. Bytes that are not a valid
+//! message are tested in `hostile`.
 #![allow(
     clippy::needless_update,
-    reason = "`rows!` adds the defaults even if a row sets every field"
+    reason = "`cases!` adds the defaults even if a case sets every field"
 )]
 
-/// Builds rows of one message each from the case's name, the message and an [`Expected`]. It is defined
+/// Builds cases of one message each from the case's name, the message and an [`Expected`]. It is defined
 /// before the modules that use it.
-macro_rules! rows {
+macro_rules! cases {
     ($(
         $case:literal $request:ident { $($field:ident: $value:expr),* $(,)? }
             => $code:ident, $field_or_reason:literal, $message_part:expr;
     )*) => {
-        vec![$($crate::bad_input::Row::new::<_, ()>(
+        vec![$($crate::bad_input::Case::new::<_, ()>(
             stringify!($request),
             $case,
             vec![quorate_api::v1::$request { $($field: $value,)* ..Default::default() }],
@@ -48,11 +48,11 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, soon, trailer};
+use crate::cluster::{Cluster, with_timeout, trailer};
 use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 
-/// Their requests are empty, or hold only a boolean.
+/// The requests of these methods are empty, or hold only a boolean.
 const METHODS_WITHOUT_BAD_INPUT: [&str; 6] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
@@ -67,7 +67,7 @@ const UNKNOWN: u64 = 999_999;
 /// The error for [`long`] as a name.
 const TOO_LONG: &str = "has 10000 bytes; at most 255 are allowed";
 /// The error for [`invalid_token`].
-const NO_TOKEN: &str = "page.token is not a page token of this listing";
+const BAD_TOKEN: &str = "page.token is not a page token of this listing";
 
 /// The expected error: its code, the invalid field or the rejection's reason, and a part of its message.
 type Expected = (Code, &'static str, &'static str);
@@ -75,15 +75,14 @@ type Expected = (Code, &'static str, &'static str);
 type Call = Box<dyn Fn(Channel, PathAndQuery) -> LocalBoxFuture<'static, Result<(), Status>>>;
 
 /// A request that must fail.
-struct Row {
-    /// The name of the request's type.
+struct Case {
     request: &'static str,
-    case: &'static str,
+    label: &'static str,
     call: Call,
     want: Expected,
 }
 
-impl Row {
+impl Case {
     /// Streaming methods may get several messages. `R` is the response type, for methods that report failures
     /// inside their responses.
     fn new<M, R>(request: &'static str, case: &'static str, messages: Vec<M>, want: Expected) -> Self
@@ -95,7 +94,7 @@ impl Row {
             Box::new(move |channel, path| call::<M, R>(channel, path, messages.clone()).boxed_local());
         Self {
             request,
-            case,
+            label: case,
             call,
             want,
         }
@@ -104,7 +103,7 @@ impl Row {
     /// Describes the result if it differs from the expected error.
     fn mismatch(&self, response: Result<(), Status>) -> Option<String> {
         let Err(status) = response else {
-            return Some("it was accepted".to_owned());
+            return Some("the request was accepted".to_owned());
         };
         let (code, field, message_part) = self.want;
         let actual_field = field_or_reason(&status);
@@ -125,7 +124,6 @@ fn field_or_reason(status: &Status) -> Option<String> {
     }
 }
 
-/// A response message.
 trait Response: Message + Default + 'static {
     /// Returns the failure that the response reports, if any.
     fn into_result(self) -> Result<(), Status>;
@@ -184,7 +182,7 @@ fn methods() -> BTreeMap<String, String> {
     methods
 }
 
-/// Short for `to_owned`, so that a row fits on a line.
+/// Short for `to_owned`, so that a case fits on a line.
 fn n(text: &str) -> String {
     text.to_owned()
 }
@@ -195,23 +193,21 @@ fn long() -> String {
 }
 
 /// A list of 10,000 entries.
-fn many<T: Clone>(one: T) -> Vec<T> {
-    vec![one; 10_000]
+fn many<T: Clone>(item: T) -> Vec<T> {
+    vec![item; 10_000]
 }
 
-/// A page with a token that no listing returned.
 fn invalid_token() -> Option<v1::Page> {
     let (rows, token) = (0, n("made up"));
     Some(v1::Page { rows, token })
 }
 
-/// A request id of a client that never registered.
 fn unregistered_id() -> Option<v1::RequestId> {
-    let (client_id, sequence, floor) = (vec![9; 16], 1, 1);
+    let (client_id, sequence) = (vec![9; 16], 1);
     Some(v1::RequestId {
         client_id,
         sequence,
-        floor,
+        floor: 1, // The lowest sequence number whose result the client still awaits.
     })
 }
 
@@ -220,30 +216,30 @@ async fn every_method_rejects_bad_input_with_a_precise_error() {
     let cluster = Cluster::start(1).await;
     let fixture = Fixture::new(&cluster).await;
     let groups = [
-        catalog::rows(),
-        other_services::rows(&fixture),
-        data::rows(&fixture),
-        index::rows(),
-        query::rows(&fixture),
-        workers::rows(&fixture),
+        catalog::cases(),
+        other_services::cases(&fixture),
+        data::cases(&fixture),
+        index::cases(),
+        query::cases(&fixture),
+        workers::cases(&fixture),
     ];
     let (methods, channel) = (methods(), cluster.channel(0));
     let mut untested: BTreeSet<&str> = methods.keys().map(String::as_str).collect();
     let mut mismatches = Vec::new();
-    for row in groups.into_iter().flatten() {
-        let paths = methods.iter().filter(|(_, request)| *request == row.request);
+    for case in groups.into_iter().flatten() {
+        let paths = methods.iter().filter(|(_, request)| *request == case.request);
         let paths: Vec<&str> = paths.map(|(path, _)| path.as_str()).collect();
-        assert!(!paths.is_empty(), "no method takes a {}", row.request);
+        assert!(!paths.is_empty(), "no method takes a {}", case.request);
         for path in paths {
             untested.remove(path);
-            let response = soon((row.call)(channel.clone(), path.parse().unwrap())).await;
-            let actual = row.mismatch(response);
-            mismatches.extend(actual.map(|actual| format!("{path}, {}: {actual}", row.case)));
+            let response = with_timeout((case.call)(channel.clone(), path.parse().unwrap())).await;
+            let actual = case.mismatch(response);
+            mismatches.extend(actual.map(|actual| format!("{path}, {}: {actual}", case.label)));
         }
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     let untested: Vec<&str> = untested.into_iter().collect();
-    assert_eq!(untested, METHODS_WITHOUT_BAD_INPUT, "these methods have no row");
+    assert_eq!(untested, METHODS_WITHOUT_BAD_INPUT, "these methods have no case");
     assert_still_serving(&cluster, "after_bad_input").await;
     drop(fixture);
     cluster.stop().await;

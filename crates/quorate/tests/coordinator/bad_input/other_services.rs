@@ -5,29 +5,30 @@ use quorate_api::v1;
 use quorate_api::v1::write_request::Write;
 use tonic::Code::{AlreadyExists, InvalidArgument};
 
-use super::{Expected, Fixture, Row, TOO_LONG, UNKNOWN, long, many, unregistered_id};
+use super::{Expected, Fixture, Case, TOO_LONG, UNKNOWN, long, many, unregistered_id};
 use crate::cluster::database;
 
-pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
+pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
     let groups = [clients(), writes(), membership_and_roles(fixture)];
     groups.into_iter().flatten().collect()
 }
 
-fn clients() -> Vec<Row> {
-    rows! {
+fn clients() -> Vec<Case> {
+    cases! {
         "no id" RegisterRequest {} => InvalidArgument, "client_id", "has 0 bytes; it must have 16";
         "a long id" RegisterRequest { client_id: many(1) }
             => InvalidArgument, "client_id", "has 10000 bytes; it must have 16";
 
-        "none" AllocIdRequest {}
+        "no ids" AllocIdRequest {}
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
-        "too many" AllocIdRequest { count: u64::MAX }
+        "too many ids" AllocIdRequest { count: u64::MAX }
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
         "a client that never registered" AllocIdRequest { count: 1, request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
-        "none" AllocTimestampRequest {} => InvalidArgument, "count", "is 0; it must be from 1 to 262144";
-        "too many" AllocTimestampRequest { count: u32::MAX }
+        "no timestamps" AllocTimestampRequest {}
+            => InvalidArgument, "count", "is 0; it must be from 1 to 262144";
+        "too many timestamps" AllocTimestampRequest { count: u32::MAX }
             => InvalidArgument, "count", "is 4294967295; it must be from 1 to 262144";
 
         "both the state and a start revision" WatchRequest { with_state: true, from_revision: 1 }
@@ -39,16 +40,16 @@ fn clients() -> Vec<Row> {
     }
 }
 
-/// A write in a stream fails as it does alone, but its field is prefixed with the write's name.
-fn writes() -> Vec<Row> {
+/// A write in a stream fails like the unary call, but the reported field is prefixed with the write's name.
+fn writes() -> Vec<Case> {
     let write = |case, write, want: Expected| {
         let message = v1::WriteRequest { tag: 1, write };
-        Row::new::<_, v1::WriteResponse>("WriteRequest", case, vec![message], want)
+        Case::new::<_, v1::WriteResponse>("WriteRequest", case, vec![message], want)
     };
     let long = Write::CreateDatabase(database(&long()));
     let taken = Write::CreateDatabase(database("db"));
     vec![
-        write("nothing", None, (InvalidArgument, "write", "is missing")),
+        write("no write", None, (InvalidArgument, "write", "is missing")),
         write(
             "a long name",
             Some(long),
@@ -62,15 +63,15 @@ fn writes() -> Vec<Row> {
     ]
 }
 
-fn membership_and_roles(fixture: &Fixture) -> Vec<Row> {
+fn membership_and_roles(fixture: &Fixture) -> Vec<Case> {
     let node = fixture.node;
-    rows! {
+    cases! {
         "an unknown node" TransferLeadershipRequest { to: UNKNOWN }
             => InvalidArgument, "to", "node 999999 is not a voter of this cluster";
 
         "no nodes" ChangeMembersRequest {}
             => InvalidArgument, "promote", "and remove are both empty; name a node";
-        "many" ChangeMembersRequest { remove: many(1) }
+        "many nodes" ChangeMembersRequest { remove: many(1) }
             => InvalidArgument, "remove", "has 10000 node ids; at most 64 are allowed";
         "promoted and removed" ChangeMembersRequest { promote: vec![node], remove: vec![node] }
             => InvalidArgument, "remove", "which is also in promote";

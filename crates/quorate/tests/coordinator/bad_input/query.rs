@@ -1,15 +1,15 @@
-//! Bad input for `Query`.
+//! Invalid requests and their expected errors, for the gRPC service `Query`.
 
 use quorate_api::v1;
 
-use super::{Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
+use super::{Fixture, BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
 const NO_PARTITION: &str = "there is no partition \"none\" in collection \"books\"";
 const NO_GROUP: &str = "there is no resource group \"none\"";
 const NOT_LOADED: &str = "the collection \"papers\" is not loaded; load it first";
 
-pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
+pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
     let groups = [
         loads(),
         partitions(),
@@ -20,8 +20,8 @@ pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
     groups.into_iter().flatten().collect()
 }
 
-fn loads() -> Vec<Row> {
-    rows! {
+fn loads() -> Vec<Case> {
+    cases! {
         "a long name" LoadCollectionRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" LoadCollectionRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -39,30 +39,30 @@ fn loads() -> Vec<Row> {
     }
 }
 
-fn partitions() -> Vec<Row> {
-    rows! {
-        "none" LoadPartitionsRequest { collection: n("books") }
+fn partitions() -> Vec<Case> {
+    cases! {
+        "no partitions" LoadPartitionsRequest { collection: n("books") }
             => InvalidArgument, "partitions", "is empty; name at least one partition, or request the whole collection";
         "a long name" LoadPartitionsRequest { collection: n("books"), partitions: vec![long()] }
             => InvalidArgument, "partitions[0]", TOO_LONG;
-        "an unknown one" LoadPartitionsRequest { collection: n("books"), partitions: vec![n("none")] }
+        "an unknown partition" LoadPartitionsRequest { collection: n("books"), partitions: vec![n("none")] }
             => NotFound, "PARTITION_NOT_FOUND", NO_PARTITION;
-        "many" LoadPartitionsRequest { collection: n("books"), partitions: many(n("_default")) }
+        "many partitions" LoadPartitionsRequest { collection: n("books"), partitions: many(n("_default")) }
             => InvalidArgument, "partitions", "has 10000 entries; at most 4096 are allowed";
 
-        "none" ReleasePartitionsRequest { collection: n("books") }
+        "no partitions" ReleasePartitionsRequest { collection: n("books") }
             => InvalidArgument, "partitions", "is empty; name at least one partition, or request the whole collection";
         "a long name" ReleasePartitionsRequest { collection: n("books"), partitions: vec![long()] }
             => InvalidArgument, "partitions[0]", TOO_LONG;
-        "an unknown one" ReleasePartitionsRequest { collection: n("books"), partitions: vec![n("none")] }
+        "an unknown name" ReleasePartitionsRequest { collection: n("books"), partitions: vec![n("none")] }
             => NotFound, "PARTITION_NOT_FOUND", NO_PARTITION;
-        "many" ReleasePartitionsRequest { collection: n("books"), partitions: many(n("_default")) }
+        "many partitions" ReleasePartitionsRequest { collection: n("books"), partitions: many(n("_default")) }
             => InvalidArgument, "partitions", "has 10000 entries; at most 4096 are allowed";
     }
 }
 
-fn reads(fixture: &Fixture) -> Vec<Row> {
-    rows! {
+fn reads(fixture: &Fixture) -> Vec<Case> {
+    cases! {
         "a long name" GetLoadStateRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" GetLoadStateRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -76,14 +76,14 @@ fn reads(fixture: &Fixture) -> Vec<Row> {
         "an unknown database" ShowLoadCollectionsRequest { database: n("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "an invalid page token" ShowLoadCollectionsRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "a long name" ShowLoadPartitionsRequest { collection: long() }
             => InvalidArgument, "collection", TOO_LONG;
         "a collection that is not loaded" ShowLoadPartitionsRequest { collection: n("papers") }
             => FailedPrecondition, "COLLECTION_NOT_LOADED", NOT_LOADED;
         "an invalid page token" ShowLoadPartitionsRequest { collection: n("books"), page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "a long name" GetReplicasRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" GetReplicasRequest { collection: n("none") }
@@ -106,12 +106,12 @@ fn reads(fixture: &Fixture) -> Vec<Row> {
             => NotFound, "REPLICA_NOT_FOUND", "the collection \"books\" has no replica 999999";
         "an invalid page token" ListLoadedSegmentsRequest {
             collection: n("books"), replica_id: fixture.replica, page: invalid_token(),
-        } => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+        } => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }
 
-fn resource_groups() -> Vec<Row> {
-    rows! {
+fn resource_groups() -> Vec<Case> {
+    cases! {
         "no name" CreateResourceGroupRequest {}
             => InvalidArgument, "INVALID_NAME", "the resource group name \"\" is empty";
         "a long name" CreateResourceGroupRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
@@ -121,11 +121,11 @@ fn resource_groups() -> Vec<Row> {
         "a long name" DropResourceGroupRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "the default group" DropResourceGroupRequest {}
             => FailedPrecondition, "RESOURCE_GROUP_IS_DEFAULT", "the default resource group cannot";
-        "one with a node" DropResourceGroupRequest { name: n("rg") }
+        "a group with a node" DropResourceGroupRequest { name: n("rg") }
             => FailedPrecondition, "RESOURCE_GROUP_NOT_EMPTY", "still has nodes or replicas";
 
         "a long name" DescribeResourceGroupRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
-        "an unknown one" DescribeResourceGroupRequest { name: n("none") }
+        "an unknown group" DescribeResourceGroupRequest { name: n("none") }
             => NotFound, "RESOURCE_GROUP_NOT_FOUND", NO_GROUP;
 
         "a long name" TransferNodeRequest { node: long() } => InvalidArgument, "node", TOO_LONG;
@@ -151,9 +151,9 @@ fn resource_groups() -> Vec<Row> {
     }
 }
 
-/// Only the request id of these can be invalid.
-fn balance() -> Vec<Row> {
-    rows! {
+/// Only the request id of these requests can be invalid.
+fn balance() -> Vec<Case> {
+    cases! {
         "an incomplete request id" SuspendBalanceRequest { request: Some(v1::RequestId::default()) }
             => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
         "a client that never registered" SuspendBalanceRequest { request: unregistered_id() }

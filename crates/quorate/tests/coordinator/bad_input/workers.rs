@@ -1,11 +1,11 @@
-//! Bad input for `Workers` and `Sessions`.
+//! Invalid requests and their expected errors, for the gRPC services `Workers` and `Sessions`.
 
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::session_closed::Why;
 use tonic::Code::InvalidArgument;
 
-use super::{Expected, Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
+use super::{Expected, Fixture, BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 use crate::cluster::Cluster;
 use crate::sessions::{SessionStream, new_session, resume};
 
@@ -13,8 +13,8 @@ const NO_COLLECTION: &str = "there is no collection \"none\" in database \"defau
 const NO_SUCH_NAME: &str = "no live worker that accepts assignments is named nobody";
 const NO_WORKER: &str = "there is no worker 999999 that accepts assignments";
 
-pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
-    let groups = [workers(), assignments(fixture), sessions(), streams()];
+pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
+    let groups = [workers(), assignments(fixture), sessions(), session_streams()];
     groups.into_iter().flatten().collect()
 }
 
@@ -40,10 +40,10 @@ fn work_of(collection: String) -> Option<v1::WhichWork> {
     })
 }
 
-fn workers() -> Vec<Row> {
-    rows! {
+fn workers() -> Vec<Case> {
+    cases! {
         "an invalid page token" ListWorkersRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "no worker" DescribeWorkerRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" DescribeWorkerRequest { worker: by_name(long()) }
@@ -53,7 +53,7 @@ fn workers() -> Vec<Row> {
         "an unknown id" DescribeWorkerRequest { worker: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
         "an invalid page token" DescribeWorkerRequest { worker: by_name(n("d1")), page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
 
         "no worker" DrainRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" DrainRequest { worker: by_name(long()) } => InvalidArgument, "worker.name", TOO_LONG;
@@ -69,19 +69,19 @@ fn workers() -> Vec<Row> {
     }
 }
 
-fn assignments(fixture: &Fixture) -> Vec<Row> {
-    let part = |change: &dyn Fn(&mut v1::WhichWork)| {
+fn assignments(fixture: &Fixture) -> Vec<Case> {
+    let selector = |change: &dyn Fn(&mut v1::WhichWork)| {
         let mut which = work_of(n("books"));
         which.iter_mut().for_each(change);
         which
     };
     let (shard, segment, replica) = (
-        part(&|which| which.shard = Some(99)),
-        part(&|which| which.segment_id = UNKNOWN),
-        part(&|which| which.replica_id = UNKNOWN),
+        selector(&|which| which.shard = Some(99)),
+        selector(&|which| which.segment_id = UNKNOWN),
+        selector(&|which| which.replica_id = UNKNOWN),
     );
-    let both = part(&|which| (which.segment_id, which.shard) = (fixture.growing, Some(0)));
-    rows! {
+    let both = selector(&|which| (which.segment_id, which.shard) = (fixture.growing, Some(0)));
+    cases! {
         "no assignment" MoveWorkRequest { to: by_name(n("d1")) } => InvalidArgument, "work", "is missing";
         "no target" MoveWorkRequest { work: work_of(n("papers")) } => InvalidArgument, "to", "is missing";
         "a long name" MoveWorkRequest { work: work_of(long()), to: by_name(n("d1")) }
@@ -109,21 +109,20 @@ fn assignments(fixture: &Fixture) -> Vec<Row> {
     }
 }
 
-fn sessions() -> Vec<Row> {
-    rows! {
+fn sessions() -> Vec<Case> {
+    cases! {
         "an unknown kind" ListSessionsRequest { kind: 99 }
             => InvalidArgument, "kind", "has the unknown value 99; the client may be from a newer release";
         "an invalid page token" ListSessionsRequest { page: invalid_token() }
-            => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
+            => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
     }
 }
 
-/// The streams of workers.
-fn streams() -> Vec<Row> {
-    let attach = |case, requests: Vec<RequestKind>, at, message_part| {
+fn session_streams() -> Vec<Case> {
+    let attach = |case, requests: Vec<RequestKind>, field, message_part| {
         let message = |kind| v1::AttachRequest { kind: Some(kind) };
-        let want: Expected = (InvalidArgument, at, message_part);
-        Row::new::<_, ()>(
+        let want: Expected = (InvalidArgument, field, message_part);
+        Case::new::<_, ()>(
             "AttachRequest",
             case,
             requests.into_iter().map(message).collect(),
