@@ -17,7 +17,7 @@ pub(crate) fn failure(error: &clap::Error) -> Failure {
     }
 }
 
-/// The parser's text without its usage, in one line.
+/// Joins clap's error message into one line, without the usage section.
 fn one_line(rendered: &str) -> String {
     let is_before_usage =
         |line: &&str| !line.starts_with("Usage:") && !line.starts_with("For more information");

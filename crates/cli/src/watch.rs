@@ -99,7 +99,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
-    // A watch has no deadline, so check first that the cluster is reachable.
+    // A watch has no deadline, so first fail if no leader can be reached.
     wait_for_any_replica(client).await?;
     let watch = client.watch(arguments.request(), arguments.on_compaction.into());
     let (lines, writer_thread) = writer();
@@ -111,13 +111,13 @@ async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
     };
     match ended {
         // All lines have been queued. Wait until they are written; a write error takes precedence.
-        Forwarded::All(ended) => join(writer_thread)?.and(ended),
+        Forwarded::WatchEnded(ended) => join(writer_thread)?.and(ended),
         Forwarded::WriterGone => join(writer_thread)?,
     }
 }
 
 enum Forwarded {
-    All(Result<(), Failure>),
+    WatchEnded(Result<(), Failure>),
     WriterGone,
 }
 
@@ -131,22 +131,22 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
     while let Some(item) = watch.next().await {
         let item = match item {
             Ok(item) => item,
-            Err(error) => return Forwarded::All(Err(error.into())),
+            Err(error) => return Forwarded::WatchEnded(Err(error.into())),
         };
         let compacted = match &item {
-            WatchItem::Compacted { floor } => Some(*floor),
+            WatchItem::Compacted { floor: oldest } => Some(*oldest),
             _ => None,
         };
         let text = match formatter.format_item(&item) {
             Ok(text) => text,
-            Err(failure) => return Forwarded::All(Err(failure)),
+            Err(failure) => return Forwarded::WatchEnded(Err(failure)),
         };
         if !text.is_empty() && lines.send(text).await.is_err() {
             return Forwarded::WriterGone;
         }
-        if let Some(floor) = compacted {
-            return Forwarded::All(Err(Failure::Failed(format!(
-                "changes before revision {floor} have been compacted; use --with-state or \
+        if let Some(oldest_revision) = compacted {
+            return Forwarded::WatchEnded(Err(Failure::Failed(format!(
+                "changes before revision {oldest_revision} have been compacted; use --with-state or \
                  --on-compaction restart"
             ))));
         }
@@ -154,7 +154,7 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
             break;
         }
     }
-    Forwarded::All(Ok(()))
+    Forwarded::WatchEnded(Ok(()))
 }
 
 /// Starts the output thread. Writing on its own thread keeps a full pipe from blocking Ctrl-C.

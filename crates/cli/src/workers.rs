@@ -75,7 +75,7 @@ impl WorkerSelector {
     }
 }
 
-/// A worker by its name, and by its kind if it is given.
+/// Builds a selector for the worker with this name and, if given, this kind.
 pub(crate) fn worker_by_name(name: &str, kind: Option<Kind>) -> v1::WhichWorker {
     let kind = kind.map_or(v1::WorkerKind::Unspecified, v1::WorkerKind::from);
     v1::WhichWorker {
@@ -112,7 +112,7 @@ json_view! {
         state: &'static str = match assignment {
             v1::WorkAssignment { release: true, .. } => "leaving",
             v1::WorkAssignment { held: true, .. } => "held",
-            _ => "given",
+            _ => "given", // Assigned, but not yet confirmed by the worker.
         },
     }
 }

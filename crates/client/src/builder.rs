@@ -13,7 +13,6 @@ use crate::credentials::Credentials;
 use crate::error::Error;
 use crate::login::Login;
 
-/// The default timeout of a call.
 const CALL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The most seeds that a client accepts; more than any cluster has replicas.
 const SEEDS_MAX: usize = 16;

@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Lets a replica join while authentication is on; it does nothing otherwise. Needs the root role. To
-    /// withdraw it, remove its node id with [`Self::change_members`].
+    /// undo this, remove its node id with [`Self::change_members`].
     pub async fn add_pending_member(&self, member: v1::AddPendingMemberRequest) -> Result<(), Error> {
         let call = self.handle.read("/quorate.v1.PendingMembers/Add", member);
         let _: v1::AddPendingMemberResponse = call.await?;

@@ -10,7 +10,6 @@ use crate::error::Error;
 
 const USER_VARIABLE: &str = "QUORATE_USER";
 const PASSWORD_FILE_VARIABLE: &str = "QUORATE_PASSWORD_FILE";
-/// A larger file cannot be a password file.
 const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
 
 /// The name and password of an etcd user, for [`Builder::credentials`](crate::Builder::credentials).

@@ -1,4 +1,4 @@
-//! The handle through which every service reaches the shared state of its client.
+//! The handle through which every service uses the shared state of its client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Handle {
         self.core().request_ids.write(self.call_timeout, write).await
     }
 
-    /// Sends a linearizable read or an idempotent change to the leader.
+    /// Sends a linearizable read to the leader. Idempotent changes use this too, as they need no request id.
     pub(crate) async fn read<Q, A>(&self, path: &'static str, message: Q) -> Result<A, Error>
     where
         Q: prost::Message,

@@ -74,11 +74,13 @@ impl Login {
                 send_again()
             }
             Ok(Err(_)) => try_elsewhere("the token is malformed"),
-            // The second is etcd's error for a user that has no password.
+            // A wrong password is `InvalidArgument`. For a user without a password, the message starts with
+            // "auth: ".
             Err(status)
                 if status.code() == Code::InvalidArgument || status.message().starts_with("auth: ") =>
             {
-                // The file is read only now, so it may change before the password in the cluster does.
+                // Reload the password file only after a rejection, so that it can be updated before the
+                // cluster is.
                 if self.credentials().reload() {
                     return send_again();
                 }
@@ -107,13 +109,13 @@ impl Login {
     }
 }
 
-/// Not executed, and worth repeating at the same replica.
+/// A status that makes the retry loop send the request to the same replica again.
 fn send_again() -> Status {
     let kind = Kind::Overloaded(v1::Overloaded::default());
     status_with_detail(Code::Unavailable, "the request needed a new token", kind)
 }
 
-/// Not executed, and another replica may do better.
+/// A status that makes the retry loop send the request to another replica.
 fn try_elsewhere(why: &str) -> Status {
     let kind = Kind::NotLeader(v1::NotLeader::default());
     status_with_detail(Code::Unavailable, format!("cannot log in: {why}"), kind)

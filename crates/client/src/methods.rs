@@ -1,6 +1,7 @@
 //! Expands the method lists that `quorate_api` generates from the protos into methods of the services.
 
-/// For `quorate_api::with_methods!`, inside the `impl` of a type with a `handle` field.
+/// Defines one method per RPC. Pass it to `quorate_api::with_methods!` in the `impl` of a type with a
+/// `handle`.
 macro_rules! methods {
     ($($(#[$doc:meta])* $kind:ident $method:ident $path:literal $request:ident $response:ident;)*) => {$(
         $(#[$doc])*

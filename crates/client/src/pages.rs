@@ -79,7 +79,7 @@ mod tests {
     async fn listed(pages: &[(&str, &[u32], &str)]) -> Result<Vec<u32>, Error> {
         let fetch = |page: v1::Page| {
             let found = pages.iter().find(|(token, ..)| *token == page.token);
-            let (_, rows, next) = found.expect("only tokens that were given");
+            let (_, rows, next) = found.expect("only returned page tokens are requested");
             let response = Ok((rows.to_vec(), (*next).to_owned()));
             async move { response }
         };

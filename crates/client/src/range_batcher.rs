@@ -210,13 +210,13 @@ mod tests {
         // The second response may arrive first.
         respond_second.send(100).expect("the source is waiting");
         assert_eq!(second.await.expect("a result").expect("a range"), 100);
-        let (both, respond_both) = received.recv().await.expect("those that fit together");
+        let (both, respond_both) = received.recv().await.expect("a request for callers 3 and 4");
         assert_eq!(both, 7);
         assert!(received.try_recv().is_err(), "at most two are in flight");
         respond_both.send(200).expect("the source is waiting");
         assert_eq!(third.await.expect("a result").expect("a range"), 200);
         assert_eq!(fourth.await.expect("a result").expect("a range"), 203);
-        let (last, respond_last) = received.recv().await.expect("the one that did not fit");
+        let (last, respond_last) = received.recv().await.expect("a request for caller 5");
         assert_eq!(last, 5);
         respond_last.send(300).expect("the source is waiting");
         assert_eq!(fifth.await.expect("a result").expect("a range"), 300);

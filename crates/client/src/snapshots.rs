@@ -1,7 +1,7 @@
 //! Downloads a backup from the leader.
 //!
 //! A broken stream is an error. The download cannot resume on another replica, whose file for the same state
-//! has different bytes. The file's reader verifies it.
+//! has different bytes. The checksums are verified when the file is read, not here.
 
 use futures_util::FutureExt;
 use quorate_api::v1;
@@ -62,7 +62,7 @@ impl Snapshots {
             stream,
             traffic,
         };
-        match download.part().await? {
+        match download.next_message().await? {
             Some(Part::Summary(summary)) => download.summary = summary,
             _ => return Err(Error::protocol("the backup stream did not start with a summary")),
         }
@@ -83,14 +83,14 @@ impl SnapshotDownload {
     /// [`Error::Unavailable`] if the replica disconnects or stops sending. Discard the chunks received so
     /// far.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        match self.part().await? {
+        match self.next_message().await? {
             Some(Part::Chunk(chunk)) => Ok(Some(chunk)),
             Some(Part::Summary(_)) => Err(Error::protocol("the backup stream contains a second summary")),
             None => Ok(None),
         }
     }
 
-    async fn part(&mut self) -> Result<Option<Part>, Error> {
+    async fn next_message(&mut self) -> Result<Option<Part>, Error> {
         let broken = |why: String| Error::Unavailable {
             outcome: Outcome::NotExecuted,
             why: format!("the backup was interrupted: {why}"),

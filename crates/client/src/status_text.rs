@@ -27,10 +27,10 @@ pub(crate) fn describe_status(status: &Status) -> String {
     if !details.is_empty() {
         text = format!("{text}, {details}");
     }
-    shortened(&text)
+    truncate(&text)
 }
 
-pub(crate) fn shortened(text: &str) -> String {
+pub(crate) fn truncate(text: &str) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),

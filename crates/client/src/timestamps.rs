@@ -61,7 +61,7 @@ struct TimestampSource {
     router: Router,
     stream: Option<Stream>,
     /// Every timestamp that this source has returned is below this.
-    floor: u64,
+    next_min: u64,
 }
 
 struct Stream {
@@ -77,20 +77,20 @@ impl TimestampSource {
             core: Arc::clone(core),
             router: Router::new(&core.topology, Target::Leader).repeatable(),
             stream: None,
-            floor: 0,
+            next_min: 0,
         }
     }
 
     /// Accepts an allocated range, unless the cluster's timestamps have gone backwards.
     fn check_monotonic(&mut self, first: u64, count: u64) -> Result<u64, Error> {
-        if first < self.floor {
+        if first < self.next_min {
             return Err(Error::protocol(format!(
                 "the cluster returned timestamp {first} after {}: was it restored from a backup? Create \
                  a new client to continue",
-                self.floor - 1
+                self.next_min - 1
             )));
         }
-        self.floor = first.saturating_add(count);
+        self.next_min = first.saturating_add(count);
         Ok(first)
     }
 
@@ -133,7 +133,7 @@ impl RangeSource for TimestampSource {
                     self.stream = None;
                     self.failed(&route, &status).await?;
                 }
-                // Drop the stream: a late response on it would be taken for that of the next request.
+                // Drop the stream: a late response on it would be mistaken for the next request's response.
                 AttemptResult::Superseded => self.stream = None,
                 AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
             }

@@ -45,7 +45,7 @@ impl Transport {
 }
 
 impl Service<http::Request<Body>> for Transport {
-    type Response = http::Response<Checked>;
+    type Response = http::Response<CheckedBody>;
     type Error = tonic::transport::Error;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
@@ -90,9 +90,9 @@ fn authenticate(
     })
 }
 
-fn check_response(mut response: http::Response<Body>) -> http::Response<Checked> {
+fn check_response(mut response: http::Response<Body>) -> http::Response<CheckedBody> {
     check(response.headers_mut());
-    response.map(Checked)
+    response.map(CheckedBody)
 }
 
 fn check(headers: &mut http::HeaderMap) {
@@ -106,9 +106,9 @@ fn check(headers: &mut http::HeaderMap) {
 }
 
 /// A response body whose trailers are checked.
-pub(crate) struct Checked(Body);
+pub(crate) struct CheckedBody(Body);
 
-impl HttpBody for Checked {
+impl HttpBody for CheckedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -152,7 +152,7 @@ fn is_base64(bytes: &[u8]) -> bool {
             _ => return false,
         };
     }
-    // The bits of the last digit that no byte takes must be zero.
+    // The bits of the last digit that belong to no byte must be zero.
     match digits.len() % 4 {
         0 => true,
         2 => last & 0b1111 == 0,
@@ -175,7 +175,7 @@ mod tests {
             ("two bytes, padded", "AAA=", true),
             ("three bytes", "++//", true),
             ("bits left over", "AB", false),
-            ("bits left over after two", "AAB", false),
+            ("bits left over after two bytes", "AAB", false),
             ("a digit too few", "A", false),
             ("a digit too few in the second group", "AAAAA", false),
             ("padding of three", "A===", false),
@@ -183,7 +183,7 @@ mod tests {
             ("padding too short", "AA=", false),
             ("padding in the middle", "A=AA", false),
             ("not a digit", "A!AA", false),
-            ("the other alphabet", "--__", false),
+            ("the URL-safe alphabet", "--__", false),
         ];
         for (name, value, kept) in cases {
             let mut headers = http::HeaderMap::new();

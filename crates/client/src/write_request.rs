@@ -20,9 +20,9 @@ pub(crate) mod sealed {
     pub trait Write: Sized + 'static {
         /// The method's name.
         const NAME: &'static str;
-        /// The write with this request id.
+        /// Returns the write with its request id set to `id`.
         fn with_request_id(self, id: v1::RequestId) -> Self;
-        /// The write as the stream carries it.
+        /// Wraps the write in the message type of the `Writes` stream.
         fn streamed(self) -> v1::write_request::Write;
     }
 }

@@ -16,7 +16,6 @@ use crate::output::json_line;
 use crate::output::text::plain;
 use crate::sessions;
 
-/// A line of JSON.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 #[allow(
@@ -39,7 +38,7 @@ enum Line {
     Synced { revision: u64 },
     /// The reader must discard its state. The current state follows.
     Reset {},
-    /// The watch ends, because changes before this revision have been compacted.
+    /// The watch ends, because changes before the revision `floor` have been compacted.
     Compacted { floor: u64 },
 }
 
@@ -82,7 +81,6 @@ impl Formatter {
         self.events_left == Some(0)
     }
 
-    /// The lines for an item.
     pub(super) fn format_item(&mut self, item: &WatchItem) -> Result<String, Failure> {
         match item {
             WatchItem::Events { events, .. } => {
@@ -135,8 +133,8 @@ impl Formatter {
                 after: event.after.as_ref().map(ResourceView::of),
             });
         }
-        let before = event.before.as_ref().map(subject);
-        let after = event.after.as_ref().map(subject);
+        let before = event.before.as_ref().map(describe_resource);
+        let after = event.after.as_ref().map(describe_resource);
         let subject = match (before, after) {
             (Some(before), Some(after)) if before != after => format!("{before} -> {after}"),
             (before, after) => after.or(before).unwrap_or_default(),
@@ -167,8 +165,7 @@ impl ResourceView {
     }
 }
 
-/// A short description of a resource.
-fn subject(resource: &v1::Resource) -> String {
+fn describe_resource(resource: &v1::Resource) -> String {
     match &resource.kind {
         Some(resource::Kind::Database(database)) => format!("{} (id {})", database.name, database.id),
         Some(resource::Kind::Collection(collection)) => format!(

@@ -11,8 +11,8 @@ use tokio::net::unix::pipe::Sender;
 pub(super) async fn reader_gone(output: impl AsFd) {
     // The unchecked conversion leaves the pipe in blocking mode, which matters because other processes may
     // share it. Nothing is written through this handle. If epoll rejects the descriptor, it is not a pipe.
-    let own = output.as_fd().try_clone_to_owned();
-    let Ok(pipe) = own.and_then(Sender::from_owned_fd_unchecked) else {
+    let duplicate = output.as_fd().try_clone_to_owned();
+    let Ok(pipe) = duplicate.and_then(Sender::from_owned_fd_unchecked) else {
         return pending().await;
     };
     loop {

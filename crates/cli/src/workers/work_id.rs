@@ -31,7 +31,7 @@ impl WorkId {
             shard: [data_channel, query_channel]
                 .contains(&kind)
                 .then_some(work.shard),
-            // A segment that is not loaded is in no replica.
+            // Replica id 0 means that the segment is not loaded in any collection replica.
             replica_id: [query_channel, query_segment]
                 .contains(&kind)
                 .then_some(work.replica_id)
@@ -56,7 +56,7 @@ impl WorkId {
         label
     }
 
-    /// The flag that selects it in `quorate explain`.
+    /// The flag that selects this work item in `quorate explain`.
     pub(crate) fn flag(&self) -> String {
         match (self.segment_id, self.shard) {
             (Some(segment), _) => format!("--segment {segment}"),

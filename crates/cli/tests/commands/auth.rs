@@ -58,7 +58,7 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
+async fn the_status_and_the_log_warn_if_login_or_tls_is_not_required() {
     let cluster = TestCluster::start(1).await;
     assert!(!cluster.succeeds(&["status"]).contains("authentication is on"));
     enable_auth(&cluster.local.seeds()[0]).await;
@@ -75,7 +75,7 @@ async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
+async fn a_new_replica_waits_until_root_runs_the_logged_member_add_command() {
     let mut cluster = TestCluster::start(1).await;
     enable_auth(&cluster.local.seeds()[0]).await;
     let log = cluster.local.add().unwrap().log_path();
@@ -101,7 +101,7 @@ async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn root_lists_and_withdraws_a_member_that_has_not_started() {
+async fn root_lists_and_removes_a_member_that_has_not_started() {
     let cluster = TestCluster::start(1).await;
     enable_auth(&cluster.local.seeds()[0]).await;
     let client = quorate_client::Client::builder(cluster.local.seeds())

@@ -1,5 +1,5 @@
-//! Tests that `quorate bench` reports its figures and loses nothing. They assert no speeds, which depend on
-//! the machine.
+//! Tests that `quorate bench` reports its figures and loses no writes. The tests assert no speeds, which
+//! depend on the machine.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -25,7 +25,7 @@ fn lines(path: &Path) -> Vec<Value> {
 }
 
 #[test]
-fn one_round_of_each_fault_loses_nothing() {
+fn one_round_of_each_fault_loses_no_writes() {
     let directory = tempfile::tempdir().expect("a directory");
     let json = directory.path().join("results.json");
     let path = json.display().to_string();
@@ -147,7 +147,7 @@ fn small_worker_benchmark_fills_the_cluster_and_fails_over() {
         "{line}"
     );
     assert!(line["left"].as_u64().is_some_and(|left| left > 0), "{line}");
-    // So few segments use less memory than the measurement's noise.
+    // Only check that the figure exists: with so few segments, it is mostly measurement noise.
     assert!(line["bytes_per_segment"].is_u64(), "{line}");
     for state in ["empty", "filled"] {
         let gap = &line["gap_ms"][state]["p50"];
@@ -158,7 +158,7 @@ fn small_worker_benchmark_fills_the_cluster_and_fails_over() {
 #[test]
 fn invalid_options_are_rejected_with_exit_code_2() {
     let directory = tempfile::tempdir().expect("a directory");
-    let full = directory.path().display().to_string();
+    let non_empty = directory.path().display().to_string();
     std::fs::write(directory.path().join("something"), "").expect("a file");
     let missing = directory.path().join("no/such/file").display().to_string();
     let cases: &[(&[&str], &str)] = &[
@@ -167,7 +167,7 @@ fn invalid_options_are_rejected_with_exit_code_2() {
         (&["--rounds", "0"], "--rounds is 0"),
         (&["--objects", "1000000"], "--objects is 1000000; use at most "),
         (&["--compare-etcd", &missing], "is not a file"),
-        (&["--dir", &full], "is not empty"),
+        (&["--dir", &non_empty], "is not empty"),
         (&["--json", &missing], "cannot write --json"),
     ];
     for (arguments, want) in cases {

@@ -1,4 +1,4 @@
-//! Every command of the catalog, on one replica.
+//! Tests of every `quorate catalog` command, on one replica.
 
 use std::fs;
 
@@ -159,8 +159,8 @@ async fn databases_partitions_and_aliases() {
     )));
     assert_eq!(cluster.succeeds(&collection(&["has", "novels"])), "true\n");
 
-    let of = ["--collection", "books", "--database", "library"];
-    let partition = |arguments: &[&'static str]| [&["catalog", "partition"], arguments, &of].concat();
+    let scope_flags = ["--collection", "books", "--database", "library"];
+    let partition = |arguments: &[&'static str]| [&["catalog", "partition"], arguments, &scope_flags].concat();
     let id = cluster.json(&partition(&["create", "y2026"]))["partition_id"].clone();
     assert!(id.is_u64());
     let described = cluster.json(&partition(&["describe", "y2026"]));
@@ -182,8 +182,8 @@ async fn databases_partitions_and_aliases() {
         cluster.succeeds(&partition(&["drop", "y2026"])),
         "partition y2026 was dropped\n"
     );
-    let fixed = cluster.fails(&partition(&["drop", "_default"]));
-    assert!(fixed.contains("REASON_PARTITION_FIXED"), "{fixed}");
+    let undroppable = cluster.fails(&partition(&["drop", "_default"]));
+    assert!(undroppable.contains("REASON_PARTITION_FIXED"), "{undroppable}");
 
     let alias = |arguments: &[&'static str]| [&["catalog", "alias"], arguments].concat();
     cluster.succeeds(&alias(&["create", "latest", "--collection", "novels"]));

@@ -1,4 +1,4 @@
-//! Invalid usage, and addresses at which no cluster runs.
+//! Tests of the errors for invalid usage, and for addresses at which no cluster runs.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -276,7 +276,7 @@ fn help_has_an_example_everywhere() {
         let mentions = output.out.lines().filter(|line| line.contains(&example)).count();
         assert!(
             mentions >= 2,
-            "{path:?}: its usage and an example: {}",
+            "{path:?}: the help must show the usage and an example: {}",
             output.out
         );
         for flag in ["--seeds", "--output", "--deadline-ms"] {

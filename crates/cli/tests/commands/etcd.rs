@@ -1,4 +1,4 @@
-//! The binary under the name `etcd`, with etcd's flags, variables and file.
+//! Tests of the binary run under the name `etcd`, with etcd's flags, environment variables and config file.
 
 mod http;
 mod members;
@@ -43,7 +43,7 @@ impl Host {
         self.0.path().join(name)
     }
 
-    /// Arguments that start with `ETCD_` or `QUORATE_` are variables.
+    /// Builds an `etcd` command. Words that start with `ETCD_` or `QUORATE_` become environment variables.
     fn etcd(&self, line: &str) -> Command {
         let (variables, flags): (Vec<_>, Vec<_>) = line
             .split_whitespace()
@@ -191,7 +191,7 @@ async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn the_compose_line_of_milvus_serves_and_keeps_its_keys() {
+async fn the_etcd_command_from_milvus_docker_compose_serves_and_persists_keys() {
     let host = Host::new();
     let [clients, peers] = ports();
     let line = format!(
@@ -211,7 +211,8 @@ async fn the_compose_line_of_milvus_serves_and_keeps_its_keys() {
     assert_eq!(get(clients).await, "kept");
 }
 
-/// Client and peer ports alternate, so no port near a peer port is free for liveness links.
+/// Client and peer ports alternate, so the crash-detection (liveness) links cannot get a separate port next
+/// to a peer port.
 async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
     let ports: [u16; 6] = ports();
     let clients = [ports[0], ports[2], ports[4]];
@@ -332,7 +333,7 @@ async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
             status(&format!("{unknown} --deadline-ms 500")).assert_failed(3, &[unknown]);
         }
 
-        // A backup needs root, which the certificate names.
+        // A backup needs the root user, and the client certificate's common name is `root`.
         enable_auth(&format!("127.0.0.1:{plain}")).await;
         let save = |port: u16, flags: &str| {
             host.quorate(&format!(
@@ -350,7 +351,7 @@ async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
     let host = Host::new();
     let [first, second, peers, metrics] = ports();
     let yaml = format!(
-        "name: filed\nlisten-client-urls: {},{}\nadvertise-client-urls: {}\nlisten-peer-urls: {}\n\
+        "name: fromfile\nlisten-client-urls: {},{}\nadvertise-client-urls: {}\nlisten-peer-urls: {}\n\
          listen-metrics-urls: {}\nmax-wals: 5\nclient-transport-security:\n  cert-file:\n  auto-tls: false\n",
         url(first),
         url(second),
@@ -359,14 +360,14 @@ async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
         url(metrics),
     );
     fs::write(host.path("etcd.yml"), yaml).unwrap();
-    let member = host.start("--config-file etcd.yml --name flagged").ready();
+    let member = host.start("--config-file etcd.yml --name fromflag").ready();
     put(first, "one store").await;
     assert_eq!(get(second).await, "one store");
     assert_eq!(
         voters(first).await,
-        [format!("filed {} {}", url(peers), url(second))]
+        [format!("fromfile {} {}", url(peers), url(second))]
     );
-    assert!(host.path("filed.etcd/IDENTITY").exists());
+    assert!(host.path("fromfile.etcd/IDENTITY").exists());
     TcpStream::connect(("127.0.0.1", metrics)).unwrap();
     let log = member.log();
     assert!(

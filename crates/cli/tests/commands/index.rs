@@ -1,4 +1,4 @@
-//! Every command on indexes, on one replica.
+//! Tests of every `quorate index` command, on one replica.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! Ordinary spellings of flags and variables, and the commands that describe the program itself.
+//! Tests of alternative spellings of flags and variables, and of `config --check`, help, version and man
+//! pages.
 
 use std::fs;
 

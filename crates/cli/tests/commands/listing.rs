@@ -1,4 +1,4 @@
-//! Listings of several pages, closed pipes, stale reads, and requests that the cluster rejects.
+//! Tests of listings with several pages, closed pipes, stale reads, and requests that the cluster rejects.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

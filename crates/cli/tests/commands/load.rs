@@ -1,4 +1,4 @@
-//! `quorate load`, `release`, `loaded`, `resource-group` and `balance`.
+//! Tests of `quorate load`, `release`, `loaded`, `resource-group` and `balance`.
 
 use std::process::Stdio;
 use std::time::Duration;

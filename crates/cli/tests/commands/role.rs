@@ -1,4 +1,4 @@
-//! `quorate role`, with candidates of the Rust client.
+//! Tests of `quorate role`. A role is a named election, whose candidates here use the Rust client.
 
 use std::time::{Duration, Instant};
 
@@ -89,7 +89,7 @@ async fn roles_are_listed_shown_and_transferred() {
 async fn a_frozen_leader_does_not_move_the_role() {
     let cluster = TestCluster::start(3).await;
     let client = cluster.local.client().unwrap();
-    // Long, so that a slow machine does not lose the role.
+    // The TTL is long, so that a slow machine does not lose the role.
     let ttl = Duration::from_secs(8);
     let a = client.roles().campaign("db", "a").ttl(ttl).start().await.unwrap();
     let token = wait_for_grant(&a).await.token;
@@ -103,7 +103,7 @@ async fn a_frozen_leader_does_not_move_the_role() {
     let leader = client.ready().await.unwrap();
     let leader = cluster.local.process_of(leader.node).unwrap();
     leader.pause().unwrap();
-    // By then every grant that the frozen leader confirmed has run out.
+    // A grant (the holder's lease) with a deadline past `after` must have been renewed by a new leader.
     let after = Instant::now() + 2 * ttl;
     let is_early = |state: &RoleState| matches!(state, RoleState::Active(grant) if grant.deadline < after);
     let state = wait_for_state(&a, |state| !is_early(state)).await;

@@ -56,12 +56,12 @@ async fn segments_and_channels() {
     assert_eq!(stdout_of("segment flush"), "the flush is in progress\n");
     // There is no data node.
     let waited = cluster.fails(&args(&of_books("segment flush --wait --deadline-ms 900")));
-    let why = format!("quorate explain books --segment {id}");
+    let explain_command = format!("quorate explain books --segment {id}");
     assert!(
-        waited.contains(&format!("segment {id} is not flushed yet")) && waited.contains(&why),
+        waited.contains(&format!("segment {id} is not flushed yet")) && waited.contains(&explain_command),
         "{waited}"
     );
-    let explained = cluster.succeeds(&args(&why)[1..]);
+    let explained = cluster.succeeds(&args(&explain_command)[1..]);
     assert_eq!(
         explained.split_whitespace().collect::<Vec<_>>().join(" "),
         format!(

@@ -1,4 +1,4 @@
-//! Sessions of workers, listed and watched.
+//! Tests that list and watch the sessions of workers.
 
 use quorate_client::v1;
 use serde_json::Value;
@@ -11,9 +11,9 @@ async fn sessions_are_listed_by_kind() {
     let cluster = TestCluster::start(1).await;
     assert_eq!(cluster.succeeds(&["sessions", "list", "--output", "json"]), "");
     let client = cluster.local.client().unwrap();
-    let mut open = Vec::new();
+    let mut sessions = Vec::new();
     for (kind, name) in [(v1::WorkerKind::Proxy, "p1"), (v1::WorkerKind::QueryNode, "q1")] {
-        open.push(open_session(&client, kind, name).await);
+        sessions.push(open_session(&client, kind, name).await);
     }
     let names = |arguments: &[&str]| -> Vec<Value> {
         let rows = cluster.json_rows(&[&["sessions", "list"], arguments].concat());
@@ -33,7 +33,7 @@ async fn sessions_are_listed_by_kind() {
     assert_eq!(page["replicas"][0]["status"]["sessions"], 2);
     let watched = cluster.succeeds(&["watch", "--with-state", "--kind", "session", "--limit", "2"]);
     assert_eq!(watched.matches("present   session").count(), 2, "{watched}");
-    for session in open {
+    for session in sessions {
         session.close().await.unwrap();
     }
     client.close().await;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate};
 
-const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
+const REPLICAS: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -31,7 +31,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let before = file_names(scratch.path());
     let cases = [
         (
-            "there is one",
+            "the file exists",
             "good.snap",
             "exists; name another file, or replace it with --force",
         ),
@@ -69,17 +69,17 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let cases = [
         ("empty", vec![], "it is empty"),
         ("truncated", whole[..whole.len() - 1].to_vec(), "ends too early"),
-        ("cut at its head", whole[..10].to_vec(), "ends too early"),
-        ("flipped", flipped, "does not match"),
-        ("longer", [&whole[..], b"x"].concat(), "has trailing bytes"),
-        ("foreign", identity, "it is not a Quorate snapshot"),
+        ("truncated in the header", whole[..10].to_vec(), "ends too early"),
+        ("a flipped bit", flipped, "does not match"),
+        ("an extra byte", [&whole[..], b"x"].concat(), "has trailing bytes"),
+        ("another file type", identity, "it is not a Quorate snapshot"),
     ];
     let bad = path_of("bad.snap");
     let target = path_of("target");
     for (case, bytes, want) in cases {
         fs::write(&bad, bytes).unwrap();
         let inspect = ["snapshot", "inspect", text(&bad)];
-        let restore = restore(text(&bad), text(&target), "a", LIST);
+        let restore = restore(text(&bad), text(&target), "a", REPLICAS);
         for arguments in [&inspect[..], &restore] {
             let output = run_quorate(arguments);
             output.assert_failed(1, arguments);
@@ -100,7 +100,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let usage = [
         (
             "no such name",
-            restore(text(&good), text(&target), "z", LIST),
+            restore(text(&good), text(&target), "z", REPLICAS),
             "not in the list",
         ),
         (
@@ -109,13 +109,13 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
             "the list is empty",
         ),
         (
-            "two",
+            "two replicas",
             restore(text(&good), text(&target), "a", "a=x,b=y"),
             "list 1, 3 or 5",
         ),
         (
             "a bad name",
-            restore(text(&good), text(&target), "a b", LIST),
+            restore(text(&good), text(&target), "a b", REPLICAS),
             "has ' '",
         ),
     ];
@@ -127,12 +127,12 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     }
     let data = cluster.local.processes()[0].data_dir();
     for (case, directory) in [("in use", data.as_path()), ("not empty", scratch.path())] {
-        let arguments = restore(text(&good), text(directory), "a", LIST);
+        let arguments = restore(text(&good), text(directory), "a", REPLICAS);
         let output = run_quorate(&arguments);
         output.assert_failed(1, &arguments);
         assert!(output.err.contains("is not empty"), "{case}: {output:?}");
     }
-    let arguments = restore(text(&good), text(&target), "b", LIST);
+    let arguments = restore(text(&good), text(&target), "b", REPLICAS);
     let output = run_quorate(&arguments);
     assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
     assert!(
@@ -164,7 +164,7 @@ async fn a_dash_is_standard_input_or_output() {
     let found: Value = serde_json::from_str(&found.out).unwrap();
     assert_eq!(found["bytes"], fs::metadata(&backup).unwrap().len());
     let restored = piped(
-        &restore("-", text(&target), "b", LIST),
+        &restore("-", text(&target), "b", REPLICAS),
         &directory.path().join("missing"),
     );
     assert!(restored.out.contains("is replica b (node 2)"), "{restored:?}");
@@ -223,7 +223,7 @@ fn invalid_recovery_is_rejected_and_changes_nothing() {
             "--force-new-cluster",
         ),
         (
-            "nothing there",
+            "no such directory",
             recover(text(&none), &[force, "--yes"]),
             1,
             "holds no replica data",
@@ -241,19 +241,19 @@ fn invalid_recovery_is_rejected_and_changes_nothing() {
             "is not a directory",
         ),
         (
-            "a list of others",
+            "a list without this replica",
             recover(text(&none), &[force, "--replicas", "b=x"]),
             2,
             "list a alone",
         ),
         (
-            "a list of three",
-            recover(text(&none), &[force, "--replicas", LIST]),
+            "a list of three replicas",
+            recover(text(&none), &[force, "--replicas", REPLICAS]),
             2,
             "list a alone",
         ),
         (
-            "no list",
+            "a malformed list",
             recover(text(&none), &[force, "--replicas", "a"]),
             2,
             "the '=' is missing",
@@ -290,7 +290,7 @@ async fn backups_and_data_directories_are_closed_to_other_users() {
     fs::write(&leftover, "left by an interrupted run").unwrap();
     fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).unwrap();
     cluster.succeeds(&["snapshot", "save", text(&backup)]);
-    let output = run_quorate(&restore(text(&backup), text(&restored), "a", LIST));
+    let output = run_quorate(&restore(text(&backup), text(&restored), "a", REPLICAS));
     assert_eq!(output.code, Some(0), "{output:?}");
     for path in [backup, restored, cluster.local.processes()[0].data_dir()] {
         assert_private(&path);
@@ -307,7 +307,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         assert_eq!(output.code, Some(0), "{output:?}");
         serde_json::from_str::<Value>(&output.out).unwrap()
     };
-    let plain = restore(text(&file), text(&target), "a", LIST);
+    let plain = restore(text(&file), text(&target), "a", REPLICAS);
     let with = |flags: &[&'static str]| [&plain[..], flags].concat();
 
     let mut flipped = whole.to_vec();
@@ -368,7 +368,7 @@ fn a_restore_into_the_wrong_directory_causes_a_warning() {
     )
     .unwrap();
     let restore_to = |target: &Path| {
-        let mut command = quorate(&restore(text(&file), text(target), "a", LIST));
+        let mut command = quorate(&restore(text(&file), text(target), "a", REPLICAS));
         command.env("QUORATE_DATA_DIR", &data);
         let output = run(command);
         assert_eq!(output.code, Some(0), "{output:?}");

@@ -1,4 +1,4 @@
-//! The status of three replicas, while one and two of them are down.
+//! Tests of `quorate status` on three replicas, with none, one and two of them down.
 
 use serde_json::Value;
 
@@ -27,12 +27,12 @@ async fn every_replica_is_shown_dead_or_alive() {
         2,
         "{roles:?}"
     );
-    let of_leader = &replicas(&status)[leader as usize - 1]["status"];
-    assert_eq!(of_leader["collections"], 1);
-    assert!(of_leader["flush_p99_us"].as_u64() >= of_leader["flush_p50_us"].as_u64());
-    assert!(of_leader["last_log_index"].as_u64() >= of_leader["applied_index"].as_u64());
+    let leader_info = &replicas(&status)[leader as usize - 1]["status"];
+    assert_eq!(leader_info["collections"], 1);
+    assert!(leader_info["flush_p99_us"].as_u64() >= leader_info["flush_p50_us"].as_u64());
+    assert!(leader_info["last_log_index"].as_u64() >= leader_info["applied_index"].as_u64());
     let page = cluster.succeeds(&["status"]);
-    assert_narrow(&page);
+    assert_fits_80_columns(&page);
     assert!(
         page.contains("\nleader   ") && page.contains("\ndigests  "),
         "{page}"
@@ -55,7 +55,7 @@ async fn every_replica_is_shown_dead_or_alive() {
         "{dead_status}"
     );
     let page = cluster.succeeds(&["status"]);
-    assert_narrow(&page);
+    assert_fits_80_columns(&page);
     assert!(page.contains("unreachable"), "{page}");
     assert!(
         page.contains(&format!(
@@ -67,15 +67,15 @@ async fn every_replica_is_shown_dead_or_alive() {
     );
 
     // One running seed is enough to discover all members.
-    let mut alone = quorate(&["status", "--output", "json", "--seeds"]);
+    let mut one_seed = quorate(&["status", "--output", "json", "--seeds"]);
     let survivor = cluster
         .local
         .processes()
         .iter()
         .find(|process| process.node().0 == leader)
         .unwrap();
-    alone.arg(survivor.client_address());
-    let output = run(alone);
+    one_seed.arg(survivor.client_address());
+    let output = run(one_seed);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(replicas(&serde_json::from_str(&output.out).unwrap()).len(), 3);
 
@@ -92,7 +92,7 @@ async fn every_replica_is_shown_dead_or_alive() {
     };
     output.assert_failed(3, &arguments);
     assert!(output.err.contains("no leader"), "{}", output.err);
-    assert_narrow(&output.out);
+    assert_fits_80_columns(&output.out);
     assert_eq!(output.out.matches("unreachable").count(), 2, "{}", output.out);
     let arguments = ["leader", "show", "--deadline-ms", "500"];
     cluster.run(&arguments).assert_failed(3, &arguments);
@@ -106,6 +106,6 @@ fn replicas(status: &Value) -> &Vec<Value> {
     status["replicas"].as_array().unwrap()
 }
 
-fn assert_narrow(page: &str) {
+fn assert_fits_80_columns(page: &str) {
     assert!(page.lines().all(|line| line.chars().count() <= 80), "{page}");
 }

@@ -12,13 +12,11 @@ use tempfile::TempDir;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 const DEADLINE_MS: &str = "60000";
 
-/// A test cluster and its directory.
 pub(crate) struct TestCluster {
     pub(crate) local: Cluster,
     _directory: TempDir,
 }
 
-/// The exit code and the output of a command.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
@@ -69,7 +67,7 @@ impl TestCluster {
             .collect()
     }
 
-    /// The same for a command that must print exactly one line.
+    /// Like [`Self::json_rows`], for a command that must print exactly one line.
     pub(crate) fn json(&self, arguments: &[&str]) -> Value {
         let mut rows = self.json_rows(arguments);
         assert_eq!(rows.len(), 1, "{arguments:?}: {rows:?}");
@@ -131,7 +129,6 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end.
 pub(crate) fn run(mut command: Command) -> CommandOutput {
     let Output {
         status,

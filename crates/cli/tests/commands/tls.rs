@@ -10,13 +10,12 @@ use serde_json::Value;
 
 use crate::test_cluster::{CommandOutput, TIMEOUT, quorate, run, run_quorate};
 
-const LIST: &str = "a=127.0.0.1:1/2/3";
+const REPLICAS: &str = "a=127.0.0.1:1/2/3";
 
 fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Repeats a command until it succeeds.
 fn retry_until_success(arguments: &[&str]) -> CommandOutput {
     let started_at = Instant::now();
     loop {
@@ -65,7 +64,7 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
     let create = [&["catalog", "database", "create", "books"][..], &tls_flags].concat();
     retry_until_success(&create);
 
-    // The same from the environment.
+    // The TLS settings also work as environment variables.
     let mut command = quorate(&["catalog", "database", "list"]);
     command
         .env("QUORATE_SEEDS", &seeds)
@@ -181,7 +180,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
         "--name",
         "a",
         "--replicas",
-        LIST,
+        REPLICAS,
         "--data-dir",
         path_str(&data),
     ];
@@ -222,7 +221,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
     // `config --check` rejects the same mistake in a configuration file.
     let config = file(
         "quorate.toml",
-        format!("replicas = [\"{LIST}\"]\nname = \"a\"\ntls_cert = {cert:?}\ntls_key = {missing:?}\ntls_ca = {ca:?}\n").as_bytes(),
+        format!("replicas = [\"{REPLICAS}\"]\nname = \"a\"\ntls_cert = {cert:?}\ntls_key = {missing:?}\ntls_ca = {ca:?}\n").as_bytes(),
     );
     let arguments = ["config", "--check", path_str(&config)];
     let output = run_quorate(&arguments);

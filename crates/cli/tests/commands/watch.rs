@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use crate::test_cluster::TestCluster;
 
-/// A running `quorate watch`.
 struct WatchProcess {
     child: Child,
     out: BufReader<ChildStdout>,

@@ -1,4 +1,5 @@
-//! `quorate workers`, `explain` and `move`.
+//! Tests of `quorate workers`, `explain` and `move`. The standing "given" means assigned but not yet
+//! confirmed.
 
 use std::time::Duration;
 
@@ -18,20 +19,20 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
     }
     cluster.create_collection("books", &[]);
     let explained = || cluster.json(&["explain", "books", "--shard", "0"]);
-    let given = async {
+    let assigned = async {
         while explained()["standing"] != "given" {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, given).await.unwrap();
+    tokio::time::timeout(TIMEOUT, assigned).await.unwrap();
     let holder = explained()["holder"].as_str().unwrap().to_owned();
     let other = if holder == "d1" { "d2" } else { "d1" };
 
     let listed = cluster.succeeds(&["workers", "list"]);
     assert!(listed.starts_with("WORKER  KIND"), "{listed}");
-    let given = cluster.json_rows(&["workers", "describe", &holder]);
+    let assignments = cluster.json_rows(&["workers", "describe", &holder]);
     assert_eq!(
-        (given.len(), &given[0]["kind"]),
+        (assignments.len(), &assignments[0]["kind"]),
         (1, &Value::from("data_channel"))
     );
     assert_eq!(
@@ -40,10 +41,10 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
     );
 
     let explanation = cluster.succeeds(&["explain", "books"]);
-    let others = "No segment or index task is waiting for a worker; to explain a segment, run: quorate explain \
+    let footer = "No segment or index task is waiting for a worker; to explain a segment, run: quorate explain \
          books --segment ID\n";
     assert!(
-        explanation.starts_with("data_channel 0: given\n") && explanation.ends_with(others),
+        explanation.starts_with("data_channel 0: given\n") && explanation.ends_with(footer),
         "{explanation}"
     );
 
@@ -61,8 +62,8 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
     assert!(rejected.contains("not moved"), "{rejected}");
 
     // The holder never confirms the release, so the drain times out.
-    let kept = cluster.fails(&["workers", "drain", &holder, "--wait", "--deadline-ms", "900"]);
-    assert!(kept.contains("has data_channel 0 of collection"), "{kept}");
+    let timed_out = cluster.fails(&["workers", "drain", &holder, "--wait", "--deadline-ms", "900"]);
+    assert!(timed_out.contains("has data_channel 0 of collection"), "{timed_out}");
     cluster.succeeds(&["workers", "resume", &holder]);
     cluster.succeeds(&["workers", "drain", other]);
     let states = || -> Vec<String> {

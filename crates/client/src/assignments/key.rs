@@ -2,7 +2,7 @@
 
 use quorate_api::v1;
 
-/// The fields of a [`v1::Work`], in the order of the message.
+/// The fields of a [`v1::Work`], in order: kind, collection, shard, replica, segment and index.
 pub(crate) type Key = (i32, u64, u32, u64, u64, u64);
 
 pub(crate) fn key(work: &v1::Work) -> Key {

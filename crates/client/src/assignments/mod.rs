@@ -68,22 +68,19 @@ impl SharedAssignments {
 
 /// For the keepalive task.
 impl SharedAssignments {
-    /// Returns the `TakeWork` message for opening a stream.
+    /// Returns the message with which a new stream subscribes to assignments.
     pub(crate) fn take_work(&self) -> v1::TakeWork {
         self.inspect(AssignmentTracker::take_work)
     }
 
-    /// Records that the session has a new stream.
     pub(crate) fn on_attached(&self) {
         self.change(AssignmentTracker::on_attached);
     }
 
-    /// Applies an update of the assignments from the cluster.
     pub(crate) fn on_assignments(&self, update: v1::Assignments) {
         self.change(|tracker| tracker.on_assignments(update));
     }
 
-    /// Records that the cluster has acknowledged a report.
     pub(crate) fn on_reported(&self, reported: &v1::WorkReported) {
         self.change(|tracker| tracker.on_reported(reported));
     }
@@ -98,13 +95,13 @@ impl SharedAssignments {
 
 /// For the handler runner and the application.
 impl SharedAssignments {
-    /// Waits for the next action. Cancel-safe.
+    /// Waits for the next action: to take (start serving) or release an assignment. Cancel-safe.
     pub(crate) async fn next_action(&self, may_take: bool, may_release: bool) -> Action {
         self.find(|tracker| tracker.next_action(may_take, may_release))
             .await
     }
 
-    /// Returns the handle of a shard that is being taken.
+    /// Returns the handle of a shard that this worker is about to lead.
     pub(crate) fn shard(&self, key: Key, assignment: v1::Assignment) -> Shard {
         self.lock().shard(key, assignment)
     }

@@ -1,5 +1,6 @@
-//! The worker's side of `assignment.proto`, as a pure state machine: what to hold, what is held and what to
-//! report.
+//! The worker's side of `assignment.proto`, as a pure state machine: it tracks the desired and the actual
+//! state of each assignment, and the reports to send. To *take* an assignment is to start serving it, for
+//! example by loading a segment. The worker then *holds* it.
 //!
 //! Each assignment has one action at a time, and the cluster's latest instruction wins. An assignment that
 //! ended here is not taken again until the cluster has acknowledged the end. Unacknowledged reports are sent
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
-use quorate_api::v1::work_report::Said;
+use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
 use super::key::{Key, key};
@@ -30,7 +31,6 @@ pub(crate) enum Action {
     Release(v1::Assignment),
 }
 
-/// The result of an [`Action`].
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum ActionResult {
     Taken { generation: u32 },
@@ -52,17 +52,17 @@ pub(crate) struct AssignmentTracker {
     to_release: BTreeSet<Key>,
     to_interrupt: BTreeSet<Key>,
     /// The latest report for each assignment that has not been sent yet.
-    unsent: BTreeMap<Key, Said>,
+    unsent: BTreeMap<Key, ReportedState>,
     /// The report message that awaits its acknowledgement.
     sent: Option<v1::ReportWork>,
     /// `sent` must be sent again, because the stream has changed.
     must_resend: bool,
-    last_number: u64,
+    last_report_number: u64,
     drain: Drain,
     views: Views,
     /// More messages of this update will follow. Until then, shard views are incomplete.
     is_mid_update: bool,
-    /// The number of the shard views that are now in use, which the cluster has yet to be notified of.
+    /// The version of the shard views now in use, if this worker has not yet confirmed it to the cluster.
     view_to_confirm: Option<u64>,
 }
 
@@ -133,7 +133,7 @@ impl AssignmentTracker {
         held.map(|entry| entry.assignment.clone()).collect()
     }
 
-    /// Returns the `TakeWork` message for opening a stream.
+    /// Returns the message with which a new stream subscribes to assignments.
     pub(crate) fn take_work(&self) -> v1::TakeWork {
         let revision = self.revision;
         v1::TakeWork { revision }
@@ -151,7 +151,6 @@ impl AssignmentTracker {
         }
     }
 
-    /// Requests that the worker be drained.
     pub(crate) fn drain(&mut self) {
         if self.drain == Drain::NotWanted {
             self.drain = Drain::Wanted;
@@ -160,7 +159,8 @@ impl AssignmentTracker {
 
     /// Applies an update of the assignments from the cluster.
     pub(crate) fn on_assignments(&mut self, update: v1::Assignments) {
-        if update.anew {
+        let starts_full_list = update.anew;
+        if starts_full_list {
             self.listed = Some(BTreeSet::new());
         }
         self.draining = update.draining;
@@ -258,14 +258,14 @@ impl AssignmentTracker {
             (_, Stage::Partial | Stage::Held { .. }) => {
                 self.to_release.insert(key);
             }
-            (Desired::Release, Stage::Nothing) => self.end(key, Said::Released(v1::WorkReleased {})),
+            (Desired::Release, Stage::Nothing) => self.end(key, ReportedState::Released(v1::WorkReleased {})),
             (Desired::Gone, Stage::Nothing) => {
                 self.entries.remove(&key);
             }
         }
     }
 
-    fn end(&mut self, key: Key, state: Said) {
+    fn end(&mut self, key: Key, state: ReportedState) {
         if let Some(entry) = self.entries.get_mut(&key) {
             entry.stage = Stage::Ended;
             self.unsent.insert(key, state);
@@ -305,7 +305,6 @@ impl AssignmentTracker {
         Some(entry.assignment.clone())
     }
 
-    /// Records the result of an action.
     pub(crate) fn on_result(&mut self, key: Key, result: ActionResult) {
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
@@ -315,7 +314,7 @@ impl AssignmentTracker {
             ActionResult::Taken { generation } => {
                 entry.stage = Stage::Held { generation };
                 if entry.desired == Desired::Hold {
-                    self.unsent.insert(key, Said::Held(generation));
+                    self.unsent.insert(key, ReportedState::Held(generation));
                 }
             }
             ActionResult::Interrupted => entry.stage = Stage::Partial,
@@ -324,13 +323,13 @@ impl AssignmentTracker {
                 entry.stage = Stage::Nothing
             }
             ActionResult::Released => entry.stage = Stage::Nothing,
-            ActionResult::Built(built) => self.end(key, Said::Built(built)),
-            ActionResult::Failed(why) => self.end(key, Said::Failed(why)),
+            ActionResult::Built(built) => self.end(key, ReportedState::Built(built)),
+            ActionResult::Failed(why) => self.end(key, ReportedState::Failed(why)),
         }
         self.reconcile(key);
     }
 
-    /// Records that the worker lost an assignment. Returns whether it held it.
+    /// Records that the worker lost an assignment. Returns whether the assignment was held.
     pub(crate) fn lost(&mut self, key: Key, why: String) -> bool {
         let holds = |entry: &Entry| matches!(entry.stage, Stage::Held { .. });
         let holds = self.entries.get(&key).is_some_and(holds);
@@ -352,7 +351,6 @@ impl AssignmentTracker {
         self.drain == Drain::Wanted && !self.draining
     }
 
-    /// Returns the next request to send to the cluster.
     pub(crate) fn next_request(&mut self) -> Option<RequestKind> {
         if self.wants_drain() {
             self.drain = Drain::Requested;
@@ -378,8 +376,8 @@ impl AssignmentTracker {
             bytes += report.encoded_len();
             reports.push(report);
         }
-        self.last_number += 1;
-        let number = self.last_number;
+        self.last_report_number += 1;
+        let number = self.last_report_number;
         let report = v1::ReportWork { number, reports };
         self.sent = Some(report.clone());
         Some(RequestKind::Report(report))
@@ -397,7 +395,7 @@ impl AssignmentTracker {
         }
         let reports = self.sent.take().map(|sent| sent.reports).unwrap_or_default();
         for report in reports {
-            let ends = !matches!(report.said, Some(Said::Held(_)));
+            let ends = !matches!(report.said, Some(ReportedState::Held(_)));
             if let Some(key) = report.work.as_ref().map(key).filter(|_| ends) {
                 self.entries.remove(&key);
             }

@@ -1,14 +1,14 @@
-//! The worker's side of `assignment.proto`, step by step.
+//! Tests of `AssignmentTracker`. A worker takes (starts serving), holds and releases an assignment. In an
+//! update, `anew` starts a full list that replaces all earlier assignments.
 
 use super::*;
 
-/// An event at a worker.
 enum Step {
     /// An incremental update: the generation, and whether to release the assignment.
     Update(u32, bool),
     Gone,
     /// A full list that omits the assignment.
-    Empty,
+    EmptyFullList,
     Finished(ActionResult),
     Acknowledged,
     Reattached,
@@ -60,10 +60,10 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
         outputs.extend(report.reports.into_iter().map(|report| {
             assert_eq!(report.work, Some(work()));
             match report.said {
-                Some(Said::Held(generation)) => format!("report held {generation}"),
-                Some(Said::Released(_)) => "report released".to_owned(),
-                Some(Said::Failed(why)) => format!("report {why}"),
-                Some(Said::Built(_)) => "report built".to_owned(),
+                Some(ReportedState::Held(generation)) => format!("report held {generation}"),
+                Some(ReportedState::Released(_)) => "report released".to_owned(),
+                Some(ReportedState::Failed(why)) => format!("report {why}"),
+                Some(ReportedState::Built(_)) => "report built".to_owned(),
                 None => "report nothing".to_owned(),
             }
         }));
@@ -73,7 +73,7 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
 
 #[test]
 fn a_worker_follows_the_latest_update() {
-    use Step::{Acknowledged, Empty, Finished, Gone, Lost, Reattached, Update};
+    use Step::{Acknowledged, EmptyFullList, Finished, Gone, Lost, Reattached, Update};
     let taken = |generation| Finished(ActionResult::Taken { generation });
     let failed = || Finished(ActionResult::Failed("disk full".to_owned()));
     let cases: Vec<(&str, Vec<(Step, &str)>, usize)> = vec![
@@ -152,7 +152,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "gone",
+            "an assignment that the cluster removes is released without a report",
             vec![
                 (Update(0, false), "take 0"),
                 (taken(0), "report held 0"),
@@ -162,17 +162,17 @@ fn a_worker_follows_the_latest_update() {
             0,
         ),
         (
-            "not in the list",
+            "an assignment that a full list omits is released",
             vec![
                 (Update(0, false), "take 0"),
-                (Empty, "interrupt"),
+                (EmptyFullList, "interrupt"),
                 (Finished(ActionResult::Interrupted), "release"),
                 (Finished(ActionResult::Released), ""),
             ],
             0,
         ),
         (
-            "failed when it was gone already",
+            "the failure of a removed assignment is not reported",
             vec![(Update(0, false), "take 0"), (Gone, "interrupt"), (failed(), "")],
             0,
         ),
@@ -188,7 +188,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "lost",
+            "the loss of a held assignment is reported",
             vec![
                 (Update(0, false), "take 0"),
                 (taken(0), "report held 0"),
@@ -198,7 +198,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "built",
+            "a built index is reported",
             vec![
                 (Update(0, false), "take 0"),
                 (
@@ -218,10 +218,10 @@ fn a_worker_follows_the_latest_update() {
                     tracker.on_assignments(update(vec![assignment(generation, release)], vec![], false));
                 }
                 Gone => tracker.on_assignments(update(vec![], vec![work()], false)),
-                Empty => tracker.on_assignments(update(vec![], vec![], true)),
+                EmptyFullList => tracker.on_assignments(update(vec![], vec![], true)),
                 Finished(result) => tracker.on_result(key(&work()), result),
                 Acknowledged => {
-                    let number = tracker.last_number;
+                    let number = tracker.last_report_number;
                     tracker.on_reported(&v1::WorkReported {
                         number,
                         stale: vec![],
@@ -237,7 +237,7 @@ fn a_worker_follows_the_latest_update() {
 }
 
 #[test]
-fn a_list_in_parts_ends_with_its_revision() {
+fn a_list_split_over_messages_is_complete_once_a_message_has_a_revision() {
     let channel = |collection_id| v1::Assignment {
         work: Some(v1::Work {
             collection_id,
@@ -248,18 +248,18 @@ fn a_list_in_parts_ends_with_its_revision() {
     let mut tracker = AssignmentTracker::default();
     tracker.on_assignments(update(vec![channel(1), channel(2)], vec![], true));
     assert_eq!((tracker.len(), tracker.take_work().revision), (2, 5));
-    let part = |anew, collection_id, revision| v1::Assignments {
+    let list_message = |anew, collection_id, revision| v1::Assignments {
         revision,
         ..update(vec![channel(collection_id)], vec![], anew)
     };
-    tracker.on_assignments(part(true, 2, 0));
+    tracker.on_assignments(list_message(true, 2, 0));
     assert_eq!(
         (tracker.len(), tracker.take_work().revision),
         (2, 5),
-        "more follows"
+        "nothing is removed while the list is incomplete"
     );
-    tracker.on_assignments(part(false, 3, 9));
-    assert_eq!((tracker.len(), tracker.take_work().revision), (2, 9), "1 is gone");
+    tracker.on_assignments(list_message(false, 3, 9));
+    assert_eq!((tracker.len(), tracker.take_work().revision), (2, 9), "collection 1 is unassigned");
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn no_action_starts_without_a_free_handler_slot() {
     tracker.on_assignments(update(vec![assignment(0, true)], vec![], false));
     assert!(
         matches!(tracker.next_action(false, false), Some(Action::Interrupt(_))),
-        "at once"
+        "an interrupt needs no free slot"
     );
     tracker.on_result(key(&work()), ActionResult::Interrupted);
     assert_eq!(tracker.next_action(true, false), None);

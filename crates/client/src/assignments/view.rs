@@ -93,7 +93,8 @@ impl ShardView {
     }
 
     fn apply(&mut self, update: v1::ShardView) {
-        if update.anew {
+        let is_full_view = update.anew;
+        if is_full_view {
             *self = Self::default();
         }
         self.last_segment_id = self.last_segment_id.max(update.last_segment_id);

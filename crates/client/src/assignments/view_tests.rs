@@ -1,4 +1,4 @@
-//! Shard views after sequences of updates.
+//! Tests of shard views, which say where each segment is searched. An update with `anew` replaces the view.
 
 use super::*;
 
@@ -40,7 +40,6 @@ fn update(anew: bool, last_segment_id: u64, segments: Vec<v1::ShardSegment>, gon
     }
 }
 
-/// Formats a view as text.
 fn describe(view: &ShardView) -> String {
     let describe_segment = |segment: ViewedSegment<'_>| match segment.place {
         Place::Growing => format!("{} grows", segment.id),
@@ -64,12 +63,12 @@ fn a_view_follows_its_updates() {
             "5 grows, 6 at 2a",
         ),
         (
-            "flushed",
+            "segment 5 is flushed",
             update(false, 9, vec![segment(5, Leader, 0)], &[]),
             "5 here, 6 at 2a",
         ),
         (
-            "held, and compacted",
+            "node 3 loads segment 5, and 6 is compacted into 11",
             update(false, 12, vec![segment(5, Node, 3), segment(11, Node, 2)], &[6]),
             "5 at 3a, 11 at 2a",
         ),
@@ -82,12 +81,12 @@ fn a_view_follows_its_updates() {
             "5 at 3b, 11 at 2a",
         ),
         (
-            "lost",
+            "no node has segment 5 any more",
             update(false, 12, vec![segment(5, Nobody, 0)], &[]),
             "5 nowhere, 11 at 2a",
         ),
         (
-            "on an unknown node",
+            "segment 5 is on an unknown node",
             v1::ShardView {
                 nodes: vec![],
                 ..update(false, 12, vec![segment(5, Node, 9)], &[])
@@ -108,7 +107,7 @@ fn a_view_follows_its_updates() {
 }
 
 #[test]
-fn rows_from_the_channel_are_searched_here_until_others_have_them() {
+fn rows_from_the_channel_are_searched_on_the_shard_leader_until_a_node_loads_them() {
     let segments = vec![
         segment(5, ProtoPlace::Growing, 0),
         segment(6, ProtoPlace::Leader, 0),
@@ -118,12 +117,12 @@ fn rows_from_the_channel_are_searched_here_until_others_have_them() {
     let mut view = ShardView::default();
     view.apply(update(true, 10, segments, &[]));
     let cases = [
-        (5, true, "it grows"),
-        (6, true, "it was flushed just now"),
-        (7, false, "a node has it"),
-        (8, false, "a node had it"),
-        (9, false, "it was compacted"),
-        (11, true, "it is newer than the view"),
+        (5, true, "a growing segment"),
+        (6, true, "a flushed segment that no node has loaded yet"),
+        (7, false, "a segment that a node has loaded"),
+        (8, false, "a segment whose node was lost"),
+        (9, false, "a compacted segment"),
+        (11, true, "a segment newer than the view"),
     ];
     for (id, want, name) in cases {
         assert_eq!(view.is_here(id), want, "{name}");
@@ -157,7 +156,7 @@ fn updates_are_published_together_and_old_views_do_not_change() {
     };
     let before = handle.view();
     views.add_pending(vec![update(false, 9, vec![segment(5, ProtoPlace::Node, 2)], &[])]);
-    assert_eq!(describe(&handle.view()), "5 here", "more is to come");
+    assert_eq!(describe(&handle.view()), "5 here", "a pending update is not visible");
     views.add_pending(vec![update(
         false,
         9,
@@ -172,5 +171,5 @@ fn updates_are_published_together_and_old_views_do_not_change() {
     views.publish(|_| true);
     assert_eq!(describe(&handle.view()), "5 at 2a, 6 grows");
     views.publish(|_| false);
-    assert!(handle.view.has_changed().is_err(), "it is not led here any more");
+    assert!(handle.view.has_changed().is_err(), "the worker no longer leads the shard");
 }

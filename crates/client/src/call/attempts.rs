@@ -1,6 +1,6 @@
 //! Records the attempts of a call: their errors, and whether one may have been executed.
 //!
-//! [`AttemptLog::outcome`] is `NotExecuted` only if a replica reported that for every attempt.
+//! For a write, [`AttemptLog::outcome`] is `NotExecuted` only if no attempt can have been executed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use crate::error::{Error, Outcome};
 /// The most addresses whose errors are kept; a cluster has fewer.
 const ADDRESSES_MAX: usize = 16;
 
-/// The attempts of one call so far.
 #[derive(Debug)]
 pub(crate) struct AttemptLog {
     /// Whether the call changes the cluster's state.
@@ -35,7 +34,6 @@ impl AttemptLog {
         self.in_flight = true;
     }
 
-    /// Records that the attempt failed.
     pub(crate) fn failed(&mut self, address: &str, message: String, may_be_executed: bool) {
         self.in_flight = false;
         self.may_be_executed |= may_be_executed;
@@ -60,7 +58,7 @@ impl AttemptLog {
         }
     }
 
-    /// The error for a call that timed out after `waited`. `replicas` describes their current state.
+    /// The error for a call that timed out after `waited`. `replicas` describes the replicas' current state.
     pub(crate) fn timeout_error(&self, call: &str, waited: Duration, replicas: &str) -> Error {
         let mut why = format!("{call} got no response within {waited:?}");
         for (address, (times, message)) in &self.errors {
@@ -92,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_outcome_is_known_only_when_every_attempt_is() {
+    fn the_outcome_is_unknown_if_any_attempt_may_have_executed() {
         use Outcome::{NotExecuted, Unknown};
         // `Some(true)`: an attempt that may have been executed. `Some(false)`: one that was not. `None`: one
         // in flight.
@@ -105,12 +103,12 @@ mod tests {
                 NotExecuted,
             ),
             (
-                "the first may have been",
+                "the first attempt may have been executed",
                 true,
                 &[Some(true), Some(false)],
                 Unknown,
             ),
-            ("one in flight", true, &[Some(false), None], Unknown),
+            ("an attempt is in flight", true, &[Some(false), None], Unknown),
             ("a read has no effect", false, &[Some(true), None], NotExecuted),
         ];
         for (name, has_effect, attempts, want) in cases {

@@ -11,10 +11,10 @@ use quorate_api::{decode_detail, v1};
 use tonic::{Code, Status};
 
 use crate::error::Error;
-use crate::status_text::{describe_status, shortened};
+use crate::status_text::{describe_status, truncate};
 use crate::topology::Leader;
 
-/// The shortest delay before an overloaded replica is retried, even if it asks for none.
+/// The shortest delay before an overloaded replica is retried, even if it asks for no delay.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(10);
 
 /// Why an attempt failed, which decides whether and where to retry.
@@ -70,12 +70,12 @@ impl Failure {
             },
             Kind::OutcomeUnknown(_) => Self::Lost,
             Kind::Malformed(malformed) => Self::Final(Error::invalid(
-                shortened(&malformed.field),
-                shortened(status.message()),
+                truncate(&malformed.field),
+                truncate(status.message()),
             )),
             Kind::Refused(_) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
                 Self::Final(Error::Denied {
-                    message: shortened(status.message()),
+                    message: truncate(status.message()),
                 })
             }
             Kind::Refused(rejected) => match rejected.reason() {
@@ -83,7 +83,7 @@ impl Failure {
                 v1::Reason::RequestForgotten => Self::RequestForgotten,
                 reason => Self::Final(Error::Refused {
                     reason,
-                    message: shortened(status.message()),
+                    message: truncate(status.message()),
                     milvus_code: rejected.milvus_code,
                 }),
             },
@@ -202,7 +202,7 @@ mod tests {
                 false,
             ),
             (
-                "forgotten",
+                "the cached result was evicted",
                 rejected(v1::Reason::RequestForgotten),
                 "RequestForgotten",
                 false,
@@ -230,7 +230,7 @@ mod tests {
                 true,
             ),
             (
-                "another program",
+                "a server that is not Quorate",
                 Status::unimplemented("what?"),
                 "Foreign(Protocol { message: \"Unimplemented, what?\"",
                 true,

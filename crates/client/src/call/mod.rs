@@ -32,11 +32,10 @@ use crate::status_text::describe_status;
 use crate::topology::{Route, Topology};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 
-/// Added to the timeout that a replica gets. Otherwise both timers would expire together, and the caller
-/// would get the transport's timeout error instead of the call's.
+/// This margin is added to the timeout that a replica gets. Otherwise both timers would expire together, and
+/// the caller would get the transport's timeout error instead of the call's.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(100);
 
-/// One attempt of a call.
 pub(crate) type Attempt<A> = BoxFuture<'static, Result<Response<A>, Status>>;
 
 /// A response of any message type. Erasing the type lets all unary calls share one compiled retry loop.
@@ -218,8 +217,8 @@ impl Caller {
             let Some(route) = router.next().await else {
                 return Err(Stop::Error(Error::closed(attempt_log.outcome())));
             };
-            // The caller would not see the response, and another attempt could turn a known outcome into an
-            // unknown one.
+            // Send nothing after the deadline: the caller would miss the response, and the attempt could turn
+            // a known outcome into an unknown one.
             if Instant::now() >= options.deadline() {
                 std::future::pending::<()>().await;
             }
@@ -275,8 +274,8 @@ impl Caller {
                     client_unknown: false,
                 });
             }
-            // An earlier attempt may have been executed, and only the state machine's own result can show
-            // whether it was.
+            // Retry, because an earlier attempt may have been executed, and only a result from the state
+            // machine can show whether it was.
             Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
                 if unknown_before =>
             {

@@ -14,18 +14,16 @@ use tokio::time::{sleep, timeout};
 
 use crate::topology::{Leader, Route, Topology, View};
 
-/// How long a request first waits for a new leader to be reported before it goes to another replica, which
-/// holds it during the election or redirects it. The report may be late, because replicas notify their
-/// clients one by one. The pause grows each time.
+/// How long a request first waits for a new leader to be reported before it is sent to another replica. The
+/// report may be late, because replicas notify their clients one by one. The pause grows each time.
 const LEADER_PAUSE_FIRST: Duration = Duration::from_millis(5);
 /// The first pause of all other calls and streams.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
-/// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a superseded attempt may still get its response. A graceful leadership transfer finishes the
-/// requests in flight within this time, and a broken connection fails them at once. A repeatable attempt gets
-/// no grace: an old leader that is dead or does not know its successor sends nothing, and even a timer of 1
-/// ms takes 2 ms.
+/// How long an attempt may still get its response after it is superseded by a leader change or a lost
+/// connection. A graceful leadership transfer finishes the requests in flight within this time, and a broken
+/// connection fails them at once. A repeatable attempt gets no grace: an old leader that is dead or does not
+/// know its successor sends nothing, and even the shortest timer would add 2 ms to the failover.
 const SUPERSEDED_GRACE: Duration = Duration::from_millis(25);
 
 /// Which replicas may serve a call.
@@ -44,7 +42,7 @@ pub(crate) enum Target {
 pub(crate) struct Router {
     views: watch::Receiver<Arc<View>>,
     target: Target,
-    /// The leader version under which an attempt at the leader failed.
+    /// The leader version (a counter of changes to the cached leader) when an attempt at the leader failed.
     failed_version: Option<u64>,
     /// The replica that was last tried without being the cached leader.
     last_tried: Option<NodeId>,
@@ -56,7 +54,6 @@ pub(crate) struct Router {
     repeatable: bool,
 }
 
-/// How an attempt ended.
 #[derive(Debug)]
 pub(crate) enum AttemptResult<T> {
     Completed(T),
@@ -86,7 +83,6 @@ impl Router {
         }
     }
 
-    /// Marks the request as safe to send again.
     pub(crate) fn repeatable(mut self) -> Self {
         self.repeatable = true;
         self

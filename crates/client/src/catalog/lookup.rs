@@ -11,7 +11,6 @@ use quorate_api::v1::resource::Kind;
 
 use super::collection::CatalogCollection;
 
-/// Collections by id, name and alias.
 #[derive(Debug, Default)]
 pub(super) struct CatalogLookup {
     /// Database ids by name.
@@ -23,7 +22,8 @@ pub(super) struct CatalogLookup {
     nodes: HashMap<u64, Node>,
 }
 
-/// A collection and its shard leaderships. Its parts may arrive before the collection itself, or outlast it.
+/// A collection and its shard leaderships. Events for its partitions, indexes and leaderships may arrive
+/// before it is created or after it is dropped.
 #[derive(Debug, Default)]
 struct Entry {
     cached: Arc<CatalogCollection>,
@@ -46,7 +46,6 @@ impl CatalogLookup {
         self.get(*names.get(name)?)
     }
 
-    /// A collection by its id.
     pub(super) fn get(&self, id: u64) -> Option<Arc<CatalogCollection>> {
         let cached = &self.collections.get(&id)?.cached;
         (cached.collection.id == id).then(|| Arc::clone(cached))

@@ -1,4 +1,4 @@
-//! Lookups after sequences of events.
+//! Tests of catalog lookups after sequences of watch events.
 
 use super::*;
 
@@ -166,7 +166,8 @@ fn collections_are_found_by_their_current_names_and_aliases() {
 
 #[test]
 fn shard_leaders_follow_loads_nodes_and_their_sessions() {
-    let (one, two) = ((31, 0), (31, 1));
+    // Each is a pair of a replica id and a shard number.
+    let (shard_0, shard_1) = ((31, 0), (31, 1));
     let steps: Vec<(&str, Vec<v1::Event>, &str)> = vec![
         (
             "not loaded",
@@ -174,14 +175,14 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             "",
         ),
         ("loaded", vec![new(load(7, &[31, 32]))], " | "),
-        ("one leads", vec![new(leads(1, one, false))], "31:q1 | "),
+        ("q1 leads shard 0", vec![new(leads(1, shard_0, false))], "31:q1 | "),
         (
-            "both shards, and one whose session is not known yet",
-            vec![new(leads(1, two, false)), new(leads(2, (32, 1), false))],
+            "q1 leads both shards, and q2 leads before its session is known",
+            vec![new(leads(1, shard_1, false)), new(leads(2, (32, 1), false))],
             "31:q1 | 31:q1",
         ),
         (
-            "its session arrives",
+            "q2's session arrives",
             vec![new(session(2, "q2"))],
             "31:q1 | 31:q1 32:q2",
         ),
@@ -189,8 +190,8 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             "a successor leads too",
             vec![
                 new(session(3, "q3")),
-                new(leads(3, one, false)),
-                event(Some(leads(1, one, false)), Some(leads(1, one, true))),
+                new(leads(3, shard_0, false)),
+                event(Some(leads(1, shard_0, false)), Some(leads(1, shard_0, true))),
             ],
             "31:q3 | 31:q1 32:q2",
         ),
@@ -205,11 +206,11 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             " | 32:q2",
         ),
         (
-            "and leads again",
+            "the restarted node leads shard 1 again",
             vec![
-                event(Some(leads(1, two, false)), Some(leads(4, two, false))),
-                gone(leads(1, one, true)),
-                gone(leads(3, one, false)),
+                event(Some(leads(1, shard_1, false)), Some(leads(4, shard_1, false))),
+                gone(leads(1, shard_0, true)),
+                gone(leads(3, shard_0, false)),
             ],
             " | 31:q1 32:q2",
         ),
@@ -253,7 +254,7 @@ fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
             events.reverse();
         }
         let mut lookup = CatalogLookup::default();
-        // One by one, as if each were the last of a message.
+        // Apply the events one by one, as if each came in a separate message.
         for kind in events.clone() {
             lookup.apply(vec![new(kind)]);
         }
@@ -278,7 +279,7 @@ fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
 }
 
 #[test]
-fn partitions_are_loaded_by_name_or_by_exception() {
+fn a_load_lists_either_the_loaded_partitions_or_the_excluded_partitions() {
     let cases = [
         (None, false),
         (Some((true, vec![])), true),

@@ -87,10 +87,10 @@ mod tests {
         // The items and their revision; then the expected revision and collections.
         let steps: Vec<(&str, Vec<WatchItem>, Option<u64>, Option<u64>, &[u64])> = vec![
             ("nothing yet", vec![], None, None, &[]),
-            ("a part of the state", vec![collection(1)], None, None, &[]),
-            ("all of it", vec![collection(2)], Some(5), Some(5), &[1, 2]),
+            ("half of the initial state", vec![collection(1)], None, None, &[]),
+            ("the rest of the initial state", vec![collection(2)], Some(5), Some(5), &[1, 2]),
             ("a change", vec![collection(3)], Some(6), Some(6), &[1, 2, 3]),
-            ("progress", vec![], Some(8), Some(8), &[1, 2, 3]),
+            ("a newer revision without events", vec![], Some(8), Some(8), &[1, 2, 3]),
             (
                 "the history was compacted",
                 vec![WatchItem::Reset, collection(2)],
@@ -99,7 +99,7 @@ mod tests {
                 &[1, 2, 3],
             ),
             (
-                "from a replica that is behind",
+                "a full state from a lagging replica is not used yet",
                 vec![],
                 Some(7),
                 Some(8),

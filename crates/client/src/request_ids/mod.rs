@@ -1,9 +1,9 @@
 //! Request ids, which let the client retry a write that the cluster then applies at most once.
 //!
 //! The client registers one random client id before its first write. Each write takes the next sequence
-//! number and keeps it for all its attempts. The cluster caches the results above the client's *floor*, and
-//! responds to a repeated number from that cache. It rejects a number below the floor, and any number of an
-//! unknown client, without executing it.
+//! number and keeps it for all its attempts. The cluster caches the results from the client's *floor* (the
+//! lowest number it still waits for), and responds to a repeated number from that cache. It rejects a number
+//! below the floor, and any number of an unknown client, without executing it.
 //!
 //! A number is *settled* when its [`RequestIdGuard`] is dropped: the caller has the response or has given up.
 //! The floor is the lowest unsettled number. Callers wait while the numbers above the floor would exceed the
@@ -52,8 +52,8 @@ use sequences::SequenceTracker;
 /// Encodes a write with this request id.
 type Encode<'a> = &'a (dyn Fn(v1::RequestId) -> Bytes + Sync);
 
-/// The most request ids that one write may use. It takes another only after the cluster rejected the last one
-/// as unknown, and a cluster that keeps doing so is broken.
+/// The most request ids that one write may use. A write gets a new id only after the cluster rejected its
+/// last id as unknown, and a cluster that keeps doing so is broken.
 pub(crate) const REQUEST_IDS_MAX: u32 = 4;
 
 /// Issues the request ids of one client, and sends unary writes with them.
@@ -193,7 +193,6 @@ impl RequestIds {
         Ok(registered)
     }
 
-    /// Sends a write with a request id.
     pub(crate) async fn write<W>(&self, call_timeout: Duration, write: W) -> Result<W::Answer, Error>
     where
         W: Unary<Answer: Message + Default>,
@@ -271,20 +270,20 @@ mod tests {
     fn fewer_ids_are_unsettled_than_the_cluster_caches_results() {
         for (results_max, want) in [(0, 1), (1, 1), (2, 1), (8, 7), (1024, 1023), (u32::MAX, 1023)] {
             let registered = Arc::new(Registered::new(ClientId(1), results_max));
-            let open: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
-            assert_eq!(open.len(), want, "{results_max}");
+            let unsettled: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
+            assert_eq!(unsettled.len(), want, "{results_max}");
         }
     }
 
     #[test]
     fn the_span_above_the_floor_is_bounded_not_only_the_count() {
         let registered = Arc::new(Registered::new(ClientId(1), 4));
-        let mut open: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
-        let oldest = open.remove(0);
-        drop(open);
+        let mut unsettled: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
+        let oldest = unsettled.remove(0);
+        drop(unsettled);
         assert!(
             try_next_id(&registered).is_none(),
-            "the oldest still holds the floor down"
+            "the oldest id is unsettled, so the floor cannot rise"
         );
         assert_eq!(oldest.request_id().floor, 1);
         drop(oldest);

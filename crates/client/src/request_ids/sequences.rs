@@ -1,7 +1,7 @@
-//! Tracks which sequence numbers of a client's writes are still open.
+//! Tracks which sequence numbers of a client's writes are unsettled.
 //!
-//! Each number is issued once. The floor passes a number only when it is settled, which means that it will
-//! never be sent again.
+//! Each number is issued once. A number is *settled* once it will never be sent again. The *floor* is the
+//! lowest unsettled number; the cluster may discard its cached results below it.
 
 use std::collections::BTreeSet;
 
@@ -9,34 +9,34 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub(super) struct SequenceTracker {
     next: u64,
-    open: BTreeSet<u64>,
+    unsettled: BTreeSet<u64>,
 }
 
 impl SequenceTracker {
     pub(super) fn new() -> Self {
         Self {
             next: 1,
-            open: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
         }
     }
 
-    /// Issues the next number, which stays open until it is settled.
+    /// Issues the next number, which is unsettled until [`Self::settle`] is called.
     pub(super) fn take(&mut self) -> u64 {
         let number = self.next;
         self.next += 1;
-        self.open.insert(number);
+        self.unsettled.insert(number);
         number
     }
 
-    /// All numbers below it are settled.
+    /// The lowest unsettled number, or the next number if all are settled.
     pub(super) fn floor(&self) -> u64 {
-        self.open.first().copied().unwrap_or(self.next)
+        self.unsettled.first().copied().unwrap_or(self.next)
     }
 
     /// Settles a number; returns how far the floor rose.
     pub(super) fn settle(&mut self, number: u64) -> u64 {
         let before = self.floor();
-        self.open.remove(&number);
+        self.unsettled.remove(&number);
         self.floor() - before
     }
 }
@@ -50,9 +50,9 @@ mod tests {
         // How many numbers are taken first; then each settled number, with the floor and its rise afterwards.
         type Steps = &'static [(u64, u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
-            ("in order", 3, &[(1, 2, 1), (2, 3, 1), (3, 4, 1)]),
-            ("the oldest last", 3, &[(3, 1, 0), (2, 1, 0), (1, 4, 3)]),
-            ("a gap", 3, &[(2, 1, 0), (1, 3, 2), (3, 4, 1)]),
+            ("settled in order", 3, &[(1, 2, 1), (2, 3, 1), (3, 4, 1)]),
+            ("the oldest is settled last", 3, &[(3, 1, 0), (2, 1, 0), (1, 4, 3)]),
+            ("the middle number is settled first", 3, &[(2, 1, 0), (1, 3, 2), (3, 4, 1)]),
             (
                 "settling twice has no effect",
                 2,

@@ -51,14 +51,14 @@ impl Campaign {
         Self { handle, request }
     }
 
-    /// Sets the priority; the default is 100. The highest gets a vacant role.
+    /// Sets the priority; the default is 100. The candidate with the highest priority gets a vacant role.
     #[must_use]
     pub fn priority(mut self, priority: u32) -> Self {
         self.request.priority = priority;
         self
     }
 
-    /// Sets how long a grant lasts without a renewal, from 1 to 30 seconds.
+    /// Sets how long a grant (the lease on the role) lasts without a renewal, from 1 to 30 seconds.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request.ttl_ms = millis(ttl);
@@ -156,7 +156,7 @@ impl Candidate {
     }
 
     /// Confirms that all work under `token` has stopped, so that a successor may start at once. The candidate
-    /// becomes a standby. Does nothing unless `token` is that of its current grant.
+    /// becomes a standby. Does nothing unless `token` is the current grant's fencing token.
     pub fn release(&self, token: u64) {
         self.shared.update(|state, intent| match state.grant() {
             Some(grant) if grant.token == token => {

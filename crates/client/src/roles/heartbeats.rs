@@ -1,4 +1,4 @@
-//! The background task of a candidate.
+//! The background task that sends a role candidate's heartbeats, which acquire and renew its grant (lease).
 //!
 //! Heartbeats overlap: each is sent on time even if earlier ones have no response, so a stuck one delays
 //! nothing.

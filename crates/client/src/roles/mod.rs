@@ -89,7 +89,7 @@ impl Roles {
     }
 
     async fn end_grant(&self, role: &str, to: Option<&str>, revoke: bool) -> Result<v1::RoleInfo, Error> {
-        // The request names the current grant, so that a retry cannot end the successor's.
+        // The request names the current grant, so that a retry cannot end the successor's grant.
         let holder = self.get(role).await?.and_then(|role| role.holder);
         let request = v1::TransferRoleRequest {
             role: role.to_owned(),

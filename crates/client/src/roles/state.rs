@@ -19,13 +19,13 @@ pub struct Grant {
 /// [`release`](super::Candidate::release) before the next one can begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleState {
-    /// It does not hold the role.
+    /// The candidate does not hold the role.
     Standby,
-    /// It holds the role.
+    /// The candidate holds the role.
     Active(Grant),
-    /// It should stop and then release the grant. Renewals continue meanwhile, unless the grant was revoked.
+    /// The holder should stop and then release the grant. Renewals continue unless the grant was revoked.
     Stopping(Grant),
-    /// It must stop at once: the deadline has passed, or the grant has ended in another way.
+    /// The holder must stop at once: the deadline has passed, or the grant has ended in another way.
     Lost(Grant),
 }
 
@@ -116,7 +116,8 @@ mod tests {
         let held = response(7, true, false, false);
         let (asked, revoked) = (response(7, true, true, false), response(7, true, true, true));
         let (old, new) = (grant(3_000), grant(4_000));
-        // The heartbeat was sent at 1,000 ms with a TTL of 3,000, and token 5 had been released.
+        // The heartbeat was sent at 1,000 ms with a TTL of 3,000, and token 5 had been released. Columns:
+        // state, response, arrival time in ms, eligible, expected state, expected released token.
         let cases = [
             (Standby, held, 1_400, true, Active(new), 5),
             (Standby, held, 2_500, true, Standby, 7),

@@ -23,7 +23,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// stuck.
 pub(super) const REQUEST_QUEUE_MAX: usize = 8;
 
-/// An attached stream.
 pub(super) struct Attached {
     pub(super) route: Route,
     pub(super) requests: mpsc::Sender<v1::AttachRequest>,
@@ -33,12 +32,11 @@ pub(super) struct Attached {
     pub(super) sent: Instant,
 }
 
-/// The result of an attempt to attach.
 pub(super) enum Attempt {
     Attached(Box<Attached>),
     /// The attempt failed for this reason, and can be retried.
     Retry(String),
-    /// The session is gone.
+    /// The cluster has ended the session, so it cannot be resumed.
     Fenced,
     /// The cluster rejected the request.
     Rejected(Error),
@@ -84,7 +82,7 @@ pub(super) async fn attach(
     }
     let resumes = open.session_id != 0;
     let (requests, outgoing) = mpsc::channel(REQUEST_QUEUE_MAX);
-    // The queue is new and empty.
+    // This cannot fail, because the queue is new and empty.
     let _ = requests.try_send(request(attach_request::Kind::Open(open)));
     let mut client = v1::sessions_client::SessionsClient::new(route.transport.clone());
     let opening = async {

@@ -73,7 +73,6 @@ fn leader_term(core: &Core) -> Option<(Term, NodeId)> {
     leader.as_ref().map(|leader| (leader.term, leader.node))
 }
 
-/// How a stream ended.
 enum End {
     Lost(String),
     Moved(Option<Leader>),
@@ -110,14 +109,13 @@ impl KeepaliveTask {
             }
             self.tracker.lost(Instant::now());
             self.publish();
-            // Keep the old stream until there is a new one. A leader that is only slow would take its end for
-            // the worker's death.
+            // Keep the old stream until there is a new one. If the leader is only slow, it would treat the
+            // closed stream as the worker's death.
             next = Box::pin(self.resume(&mut router, leader_term)).await;
             drop(attached);
         }
     }
 
-    /// Serves the stream until it ends.
     async fn serve_stream(&mut self, stream: &mut Attached) -> End {
         let mut close_sent = false;
         self.resume_within = Duration::from_millis(stream.opened.resume_within_ms);
@@ -255,8 +253,8 @@ impl KeepaliveTask {
             };
             let fraction = entropy::random_fraction();
             let delay = match attempts.next(route.leader_version) {
-                // Only a new leader allows the long delay. The leader that lost the stream waits for just a
-                // short grace period.
+                // Use the long delay only with a new leader. If the leader is unchanged, it ends the session
+                // after a short grace period.
                 0 if !within.is_zero() && self::leader_term(&core) != leader_term => {
                     failover_delay(within, fraction)
                 }

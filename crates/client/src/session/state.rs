@@ -72,7 +72,6 @@ impl SessionTracker {
         self.confirmed = sent;
     }
 
-    /// Records that a keepalive was sent.
     pub(super) fn sent(&mut self, now: Instant) {
         self.sent = now;
         self.in_flight.push_back(now);
@@ -86,7 +85,6 @@ impl SessionTracker {
         }
     }
 
-    /// Records that the stream was lost.
     pub(super) fn lost(&mut self, now: Instant) {
         self.in_flight.clear();
         if self.state == SessionState::Ready {
@@ -108,7 +106,6 @@ impl SessionTracker {
         }
     }
 
-    /// When the next keepalive is due.
     pub(super) fn due(&self) -> Instant {
         let due = self.sent + self.ttl / 3;
         let step = (self.ttl / TICKS_PER_TTL).max(Duration::from_millis(1));
@@ -130,7 +127,7 @@ impl SessionTracker {
     }
 }
 
-/// No cluster has so many sessions that they need longer to resume.
+/// The cap on the failover delay. No cluster has so many sessions that they need longer to resume.
 const FAILOVER_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Clamps a TTL to the valid range, so that a bad one neither makes keepalives spin nor overflows the clock.
@@ -142,8 +139,8 @@ fn clamp_ttl(ttl: Duration) -> Duration {
 }
 
 /// The delay before resuming at a new leader, to which all workers reconnect. It is a random time up to
-/// `within`, which the cluster sets and adds to each session's TTL. The start of that period is left to other
-/// requests. `fraction` in `[0, 1)` is the jitter.
+/// `within`, which the cluster sets and adds to each session's TTL. It has a minimum, so that the new leader
+/// serves other requests first. `fraction` in `[0, 1)` is the jitter.
 pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
     let within = within.min(FAILOVER_DELAY_MAX);
     let earliest = (within / 2).min(Duration::from_millis(SESSION_RESUME_DELAY_MS_MAX));
@@ -186,13 +183,13 @@ mod tests {
         let cases: &[Case] = &[
             ("before it is opened", &[], S::Connecting, 0),
             (
-                "opening confirms from when it was sent",
+                "the TTL counts from when the open request was sent",
                 &[(1, Opened)],
                 S::Ready,
                 10,
             ),
             (
-                "sending confirms nothing",
+                "a keepalive without a response confirms nothing",
                 &[(1, Opened), (4, Sent)],
                 S::Ready,
                 10,
@@ -230,13 +227,13 @@ mod tests {
             ),
             ("lost before it was opened", &[(1, Lost)], S::Connecting, 0),
             (
-                "fenced is the end",
+                "the fenced state is final",
                 &[(1, Opened), (2, Fenced), (3, Opened), (4, Lost), (5, Closed)],
                 S::Fenced,
                 10,
             ),
             (
-                "closed is the end",
+                "the closed state is final",
                 &[(1, Opened), (2, Closed), (3, Opened), (4, Fenced)],
                 S::Closed,
                 10,

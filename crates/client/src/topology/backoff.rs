@@ -25,7 +25,6 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often that timeout is doubled at most.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// The reconnect delay of one address.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     failures: u32,
@@ -39,7 +38,6 @@ impl Backoff {
         FIRST_RESPONSE_TIMEOUT * (1 << self.timeouts.min(DOUBLINGS_MAX))
     }
 
-    /// Records that the last connection got no response in time.
     pub(super) fn record_timeout(&mut self) {
         self.timeouts = self.timeouts.saturating_add(1);
     }
@@ -91,27 +89,27 @@ mod tests {
         assert_eq!(backoff.call_timeout().as_secs(), 2);
     }
 
-    const SHORT: Duration = Duration::ZERO;
-    const LONG: Duration = Duration::from_secs(60);
+    const BRIEF: Duration = Duration::ZERO;
+    const STABLE: Duration = Duration::from_secs(60);
 
     #[test]
     fn delays_in_milliseconds() {
         type Case<'a> = (&'a str, &'a [(Duration, bool, f64)], &'a [u128]);
         let cases: &[Case] = &[
             (
-                "doubles while no replica responds, up to a second",
-                &[(SHORT, true, 1.0); 12],
+                "the delay doubles while no replica responds, up to a second",
+                &[(BRIEF, true, 1.0); 12],
                 &[2, 4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000, 1000],
             ),
             (
-                "is longer while another replica responds",
-                &[(SHORT, false, 1.0); 9],
+                "the delay is longer while another replica responds",
+                &[(BRIEF, false, 1.0); 9],
                 &[30, 60, 120, 240, 480, 960, 1920, 3840, 4000],
             ),
-            ("jitter halves at most", &[(SHORT, false, 0.0)], &[15]),
+            ("jitter at most halves the delay", &[(BRIEF, false, 0.0)], &[15]),
             (
-                "a good connection starts over, a short one does not",
-                &[(LONG, false, 1.0), (SHORT, false, 1.0), (LONG, false, 1.0)],
+                "a stable connection resets the delay, a brief connection does not",
+                &[(STABLE, false, 1.0), (BRIEF, false, 1.0), (STABLE, false, 1.0)],
                 &[30, 60, 30],
             ),
         ];

@@ -44,8 +44,8 @@ pub(super) async fn maintain(topology: Arc<Topology>, network: Arc<dyn Network>,
         });
         tracing::debug!(%address, why, "no connection to a replica");
         topology.on_lost(&address, why);
-        // Ignore the urgency that this loss caused, or a replica that breaks every connection would be
-        // dialled in a tight loop.
+        // `urgency` signals that the leader is unreachable and redials must not wait. Ignore the signal from
+        // this loss, or a replica that breaks every connection would be dialled in a tight loop.
         urgency.mark_unchanged();
         let delay = backoff.next_delay(lifetime, topology.is_disconnected(), entropy::random_fraction());
         tokio::select! {

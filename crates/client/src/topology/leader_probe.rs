@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::report::{Leader, ReplicaReport};
 use super::state::{Route, Topology, closed};
 
-/// A response that takes longer is late. An election takes longer than this, so the probe starts before it
-/// ends. Where most responses are this slow, the cost is one more open stream.
+/// A response that takes longer is late. An election takes longer than this, so the probe starts during the
+/// election. Where most responses are this slow, the cost is one more open stream.
 pub(crate) const LATE_AFTER: Duration = Duration::from_millis(3);
 /// A probe continues until no response has been late for this long, because late responses come in groups.
 const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,7 +77,6 @@ impl Topology {
         Some((*other).clone())
     }
 
-    /// Waits until `other` is the cached leader.
     async fn becomes_leader(&self, other: &Route) {
         let leads = |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.node == other.node);
         if self.leaders().wait_for(leads).await.is_err() {
@@ -89,6 +88,7 @@ impl Topology {
     /// Uses each leader that `other` reports as a hint, until its stream ends.
     async fn listen(&self, other: &Route) {
         let mut client = v1::cluster_client::ClusterClient::new(other.transport.clone());
+        // `hurried` asks the replica to notify this stream of a new leader before ordinary streams.
         let request = v1::WatchTopologyRequest { hurried: true };
         // The error can be ignored: the task that maintains this connection sees it too.
         let Ok(reports) = client.watch_topology(request).await else {

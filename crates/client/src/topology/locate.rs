@@ -1,8 +1,8 @@
-//! Reaches a replica whose host name is stale, as a replaced pod's is while DNS caches its old address.
+//! Connects to a replica whose host name resolves to a stale address, as after a pod is replaced.
 //!
 //! The name is always dialled first. If that does not succeed soon, a connected replica is asked for the IP
-//! address at which it reaches the other. TLS still verifies the name, and the topology stream shows the
-//! cluster and the node.
+//! address that it uses for the unreachable replica. TLS still verifies the name, and the topology stream
+//! still identifies the cluster and the node.
 
 use std::io;
 use std::net::SocketAddr;
@@ -48,11 +48,11 @@ impl Topology {
         let mut client = v1::cluster_client::ClusterClient::new(route.transport.clone());
         let opening = client.watch_topology(v1::WatchTopologyRequest { hurried: false });
         let response = timeout(LOCATE_TIMEOUT, opening).await.ok()?.ok()?;
-        find(response.metadata(), address)
+        find_ip(response.metadata(), address)
     }
 }
 
-fn find(headers: &MetadataMap, address: &str) -> Option<SocketAddr> {
+fn find_ip(headers: &MetadataMap, address: &str) -> Option<SocketAddr> {
     let port = address.rsplit_once(':')?.1.parse().ok()?;
     headers.get_all(MEMBER_IP).iter().find_map(|value| {
         let ip = value.to_str().ok()?.strip_prefix(address)?.strip_prefix('=')?;
@@ -127,7 +127,7 @@ mod tests {
         ] {
             headers.append(MEMBER_IP, value.parse().unwrap());
         }
-        let found = ["a:1", "b:1", "c:1", "d:1", "e:1"].map(|address| find(&headers, address));
+        let found = ["a:1", "b:1", "c:1", "d:1", "e:1"].map(|address| find_ip(&headers, address));
         let want = [Some("10.0.0.1:1"), Some("[fd00::2]:1"), None, None, None];
         assert_eq!(found, want.map(|want| want.map(|text| text.parse().unwrap())));
     }

@@ -19,8 +19,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Orders leaders in time. openraft lets two candidates win the same term in turn, the one with the
-    /// larger id last.
+    /// Orders leaders in time. openraft lets two candidates win the same term one after the other; the later
+    /// leader has the larger node id.
     pub(super) fn rank(&self) -> (Term, NodeId) {
         (self.term, self.node)
     }

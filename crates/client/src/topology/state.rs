@@ -50,6 +50,7 @@ pub(crate) struct Topology {
     pub(super) views: watch::Sender<Arc<View>>,
     leaders: watch::Sender<Option<Leader>>,
     pub(super) wanted: watch::Sender<BTreeSet<String>>,
+    /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgency: watch::Sender<u64>,
     /// Notified of each late response from the leader.
     pub(super) late: Notify,
@@ -146,7 +147,7 @@ impl Topology {
         });
     }
 
-    /// Whether no replica responds. The first one to return then leads the client to the others.
+    /// Whether no replica responds. The first replica that comes back then reports the other members.
     pub(super) fn is_disconnected(&self) -> bool {
         self.lock().transports.is_empty()
     }

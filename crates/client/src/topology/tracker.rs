@@ -4,7 +4,7 @@
 //! - It is in doubt once its connection breaks or it reports that it does not lead. Only its own report or a
 //!   higher rank ends the doubt, because other replicas may not have noticed yet.
 //! - Only the first cluster that responds is accepted, so seeds of two clusters cannot be mixed.
-//! - Seeds are dialled until the members' own addresses respond, and again when none does.
+//! - Seeds are dialled until the members' own addresses respond, and again when no such address responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,6 @@ pub(super) struct LeaderTracker {
     urgency: u64,
 }
 
-/// The state of one address.
 #[derive(Debug, Default)]
 struct AddressState {
     /// The replica that responds at this address.
@@ -120,7 +119,6 @@ impl LeaderTracker {
         &self.members
     }
 
-    /// The replica that responds at `address`.
     pub(super) fn responder_at(&self, address: &str) -> Option<NodeId> {
         self.states.get(address)?.responder
     }

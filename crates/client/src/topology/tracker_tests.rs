@@ -1,4 +1,5 @@
-//! The cached leader after sequences of reports.
+//! Tests of `LeaderTracker`. A leader is "in doubt", and not used, once it disconnects or denies that it
+//! leads.
 
 use super::*;
 
@@ -143,7 +144,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
             1,
         ),
         (
-            "the leader denies it",
+            "the leader reports that it no longer leads",
             vec![leading(1, 5), Report(report_of(1, 6, None))],
             None,
             1,
@@ -156,7 +157,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
         ),
         ("a redirect is accepted", vec![Hint(2, 6)], Some((2, 6)), 1),
         (
-            "an older redirect is not",
+            "a redirect to an older leader is ignored",
             vec![leading(1, 5), Hint(2, 4)],
             Some((1, 5)),
             1,
@@ -184,7 +185,7 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
             1,
         ),
         (
-            "and lost before it responded",
+            "a reported leader is lost before it responded",
             vec![following(2, 1, 5), Lost(1)],
             1,
         ),
@@ -208,7 +209,7 @@ fn only_the_first_cluster_that_responds_is_accepted() {
     foreign.cluster = Some(ClusterId(2));
     assert!(!tracker.on_report("n2:1", foreign));
     assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(1)));
-    assert_eq!(tracker.responder_at("n2:1"), None, "it gets no requests");
+    assert_eq!(tracker.responder_at("n2:1"), None, "the foreign replica gets no requests");
     assert!(
         tracker
             .describe()
@@ -273,7 +274,7 @@ fn a_seed_is_dialled_until_its_replica_responds_at_its_advertised_address() {
     tracker.on_report("n2:1", report_of(2, 5, Some((1, 5))));
     assert!(
         dialled(&tracker).contains(&"seed:9".to_owned()),
-        "node 1 is reached only through it"
+        "node 1 is reached only through the seed"
     );
     tracker.on_report("n1:1", report_of(1, 5, Some((1, 5))));
     assert_eq!(tracker.address_of(NodeId(1)), Some("n1:1"));
@@ -282,12 +283,12 @@ fn a_seed_is_dialled_until_its_replica_responds_at_its_advertised_address() {
     assert_eq!(
         tracker.leader().map(|l| l.node),
         Some(NodeId(1)),
-        "it responds at its advertised address"
+        "node 1 responds at its advertised address"
     );
     assert_eq!(
         dialled(&tracker),
         ["n1:1", "n2:1", "n3:1"],
-        "it is known by another name"
+        "the seed is not dialled, as its replica responds at another address"
     );
 
     tracker.on_lost("n1:1", "reset".to_owned());

@@ -27,11 +27,9 @@ enum Phase {
     /// Changes are being delivered, starting at revision `next`. It is 0 until the first message reports the
     /// current revision.
     Changes { next: u64 },
-    /// The watch has ended.
     Ended,
 }
 
-/// The result of applying a message.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
     /// The items to deliver; there may be none.
@@ -92,7 +90,6 @@ impl Cursor {
         }
     }
 
-    /// Applies a message from a replica.
     pub(super) fn apply(&mut self, message: v1::WatchResponse) -> Step {
         if let Some(cancelled) = message.cancelled {
             return self.cancelled(&cancelled);
@@ -128,7 +125,7 @@ impl Cursor {
     }
 
     fn cancelled(&mut self, cancelled: &v1::WatchCancelled) -> Step {
-        let floor = cancelled.compacted_below;
+        let floor = cancelled.compacted_below; // The oldest available revision; 0 for other causes.
         if floor == 0 {
             return Step::ResumeElsewhere(cancelled.why.clone());
         }
@@ -276,7 +273,7 @@ mod tests {
                 "from 0",
             ),
             (
-                "what another replica delivered is left out",
+                "events that another replica already delivered are skipped",
                 from(5),
                 End,
                 vec![
@@ -356,7 +353,7 @@ mod tests {
                 "from 5",
             ),
             (
-                "the last revision there is",
+                "the maximum revision does not overflow",
                 from(5),
                 End,
                 vec![message(u64::MAX, &[], false)],
@@ -381,7 +378,7 @@ mod tests {
         assert_eq!(cursor.on_broken(), None, "nothing was delivered");
         cursor.apply(message(9, &[1], false));
         assert_eq!(cursor.on_broken(), Some(WatchItem::Reset));
-        assert_eq!(cursor.on_broken(), None, "once");
+        assert_eq!(cursor.on_broken(), None, "the reset is delivered only once");
         assert_eq!(describe_request(cursor.request()), "state");
         cursor.apply(message(9, &[1], true));
         assert_eq!(

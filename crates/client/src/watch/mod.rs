@@ -63,7 +63,6 @@ impl Stream for Watch {
     }
 }
 
-/// The state behind a watch.
 pub(crate) struct WatchDriver {
     router: Router,
     cursor: Cursor,
@@ -105,6 +104,7 @@ impl WatchDriver {
     /// has ended.
     pub(crate) async fn advance(&mut self) -> Option<Result<(), Error>> {
         let mut request = self.cursor.request()?;
+        // Ask the replica for a progress message as soon as it has applied this revision.
         request.tell_revision = self.wanted_revision;
         Some(match self.source.take() {
             Some((route, stream)) => self.receive(route, stream).await,

@@ -19,7 +19,7 @@ pub struct Fence {
     pub epoch: Epoch,
 }
 
-/// The result of taking an assignment.
+/// The result of taking an assignment, which means starting to serve it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Taken {
     /// The worker holds the assignment.
@@ -46,7 +46,6 @@ type OnLead = dyn Fn(Shard, Fence) -> BoxFuture<'static, Result<(), HandlerError
 type OnRevoke = dyn Fn(v1::Assignment) -> BoxFuture<'static, ()> + Send + Sync;
 type OnFenced = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
 
-/// The handlers of one worker.
 pub(super) struct Handlers {
     pub(super) on_assign: Box<OnAssign>,
     /// If `None`, `on_assign` takes shards like any other assignment.

@@ -26,7 +26,6 @@ pub use state::WorkerState;
 /// The default TTL of a worker's session. It matters only if a worker falls silent while its connection stays
 /// open.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
-/// How many assignments are taken concurrently by default.
 const CONCURRENCY_DEFAULT: usize = 16;
 
 /// A worker that receives assignments from the cluster.

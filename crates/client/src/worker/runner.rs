@@ -29,7 +29,6 @@ pub(super) struct HandlerRunner {
     pub(super) concurrency: usize,
 }
 
-/// The handlers that are running.
 #[derive(Default)]
 struct RunningHandlers {
     running: JoinSet<ActionResult>,
@@ -67,7 +66,7 @@ impl HandlerRunner {
         loop {
             let state = *self.session.borrow_and_update();
             let state = WorkerState::of(state, draining);
-            // Notify subscribers even of a jeopardy that was too brief for this loop to see.
+            // Notify subscribers even if the session was disconnected too briefly for this loop to see.
             let changed_meanwhile = std::mem::take(&mut changed);
             self.states
                 .send_if_modified(|known| std::mem::replace(known, state) != state || changed_meanwhile);
@@ -115,8 +114,8 @@ impl HandlerRunner {
         };
         let handlers = Arc::clone(&self.handlers);
         let fence = self.fence;
-        let is_led = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
-        let handle = if is_take && is_led {
+        let uses_on_lead = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
+        let handle = if is_take && uses_on_lead {
             let shard = self.assignments.shard(key, assignment);
             active.running.spawn(lead(handlers, shard, fence))
         } else if is_take {

@@ -1,4 +1,4 @@
-//! The writes of a stream that await a response, by tag.
+//! The writes of a stream that await a response, by tag: the number that matches a response to its write.
 //!
 //! Tags are never reused, and [`InFlightWrites::all`] returns the writes in submission order.
 
@@ -22,7 +22,6 @@ impl<T> InFlightWrites<T> {
         }
     }
 
-    /// Adds a write and returns its tag.
     pub(super) fn add(&mut self, write: T) -> u64 {
         self.last_tag += 1;
         self.by_tag.insert(self.last_tag, write);
@@ -38,7 +37,6 @@ impl<T> InFlightWrites<T> {
         self.by_tag.get(&tag)
     }
 
-    /// The write that was submitted first.
     pub(super) fn oldest(&self) -> Option<&T> {
         self.by_tag.first_key_value().map(|(_, write)| write)
     }
@@ -47,7 +45,6 @@ impl<T> InFlightWrites<T> {
         self.by_tag.iter().map(|(tag, write)| (*tag, write))
     }
 
-    /// Keeps only the writes for which `wanted` is true.
     pub(super) fn retain(&mut self, wanted: impl Fn(&T) -> bool) {
         self.by_tag.retain(|_, write| wanted(write));
     }
@@ -56,7 +53,6 @@ impl<T> InFlightWrites<T> {
         self.by_tag.is_empty()
     }
 
-    /// Removes and returns all writes.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = T> + use<T> {
         std::mem::take(&mut self.by_tag).into_values()
     }

@@ -1,9 +1,9 @@
-//! The user's commands, and the messages that they cause.
+//! Tests of the commands that a user types into `quorate dev`, and of the messages that they cause.
 
 use super::process::{DevProcess, leader};
 
 #[test]
-fn killed_leader_is_replaced_and_the_gap_is_reported() {
+fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
     let mut dev = DevProcess::running(&[]);
     dev.wait_for("all 8 workers have their sessions");
     dev.send_line("kill leader");
@@ -32,12 +32,12 @@ fn killed_leader_is_replaced_and_the_gap_is_reported() {
     dev.wait_for(&format!("replica {first} is back as follower"));
     // A replica that has just restarted may miss the transfer's timeout, and another becomes the leader.
     // Repeat the transfer until it succeeds.
-    let leads = |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
-    while leads(&dev) != first {
-        let was = leads(&dev);
+    let current_leader = |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
+    while current_leader(&dev) != first {
+        let old_leader = current_leader(&dev);
         dev.send_line(&format!("transfer {first}"));
         let next = leader(&dev.wait_for("(was "));
-        let summary = dev.wait_for(&format!("failover {was} -> {next}"));
+        let summary = dev.wait_for(&format!("failover {old_leader} -> {next}"));
         assert!(
             summary.contains(" transfer: clients waited "),
             "{summary}, after\n{}",
@@ -60,13 +60,13 @@ fn killed_leader_is_replaced_and_the_gap_is_reported() {
 fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
     let mut dev = DevProcess::running(&["--profile", "lan", "--workers", "1"]);
     dev.send_line("pause leader");
-    let was = dev.wait_for("pause ");
-    let (_, was) = was.split_once("pause ").unwrap();
-    let was = was.chars().next().unwrap();
-    dev.wait_for(&format!("(was {was})"));
+    let old_leader = dev.wait_for("pause ");
+    let (_, old_leader) = old_leader.split_once("pause ").unwrap();
+    let old_leader = old_leader.chars().next().unwrap();
+    dev.wait_for(&format!("(was {old_leader})"));
     dev.wait_for("timeout: clients waited ");
-    dev.send_line(&format!("resume {was}"));
-    dev.wait_for(&format!("resume {was}"));
+    dev.send_line(&format!("resume {old_leader}"));
+    dev.wait_for(&format!("resume {old_leader}"));
     dev.send_line("quit");
     dev.assert_clean_exit();
 }

@@ -1,4 +1,4 @@
-//! `quorate dev` starts, and cleans up however it exits.
+//! Tests that `quorate dev` starts, and that it cleans up no matter how it exits.
 
 use rustix::process::Signal;
 

@@ -56,14 +56,13 @@ impl DevProcess {
         }
     }
 
-    /// Starts the command, and waits until the cluster and its load are running.
+    /// Starts the command, and waits until the cluster and its demo workload are running.
     pub fn running(flags: &[&str]) -> Self {
         let mut dev = Self::start(flags);
         dev.wait_for("running; try");
         dev
     }
 
-    /// Writes a line to the command's standard input.
     pub fn send_line(&mut self, line: &str) {
         writeln!(self.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
@@ -111,13 +110,11 @@ impl DevProcess {
         }
     }
 
-    /// Sends a signal to the command itself.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(i32::try_from(self.child.id()).unwrap()).unwrap();
         kill_process(pid, signal).unwrap();
     }
 
-    /// Waits for the command to exit.
     pub fn wait_for_exit(&mut self) -> ExitStatus {
         let started_at = Instant::now();
         loop {
@@ -170,7 +167,7 @@ impl Drop for DevProcess {
     }
 }
 
-/// Those of `pids` that are `quorate` processes, running or stopped. Another program may have reused an id.
+/// Returns the `pids` that still belong to `quorate` processes. Another program may have reused an id.
 pub fn alive(pids: &[u32]) -> Vec<u32> {
     let is_ours = |pid: &&u32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();

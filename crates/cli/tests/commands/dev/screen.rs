@@ -1,4 +1,4 @@
-//! The live screen, on a pseudo-terminal.
+//! Tests of the full-screen interface of `quorate dev`, on a pseudo-terminal.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -101,7 +101,7 @@ impl Screen {
             .recv_timeout(TIMEOUT.saturating_sub(started_at.elapsed()))
         {
             Ok(bytes) => self.seen.push_str(&String::from_utf8_lossy(&bytes)),
-            Err(error) => panic!("never showed {text:?} ({error}); at last {:?}", self.seen),
+            Err(error) => panic!("never showed {text:?} ({error}); last output: {:?}", self.seen),
         }
     }
 
@@ -124,7 +124,7 @@ impl Screen {
         loop {
             let line = self.text_after("WORK     ");
             let words: Vec<&str> = line.split_whitespace().collect();
-            // Ignore the segment count after the plus.
+            // A worker's figure is `CHANNELS+SEGMENTS`. Ignore the segment count.
             let count = |held: &str| held.split('+').next().unwrap().parse::<usize>().unwrap();
             let held = words
                 .chunks_exact(2)

@@ -1,10 +1,10 @@
-//! The requests of etcd's HTTP clients, health probes and metrics collectors.
+//! Tests that send the requests of etcd's HTTP clients, health probes and metrics collectors.
 
 use std::io::{Read, Write};
 
 use super::*;
 
-/// Returns the whole response.
+/// Sends an HTTP request, and returns the whole response.
 fn request(port: u16, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let length = body.len();
@@ -20,7 +20,7 @@ fn status(response: &str) -> &str {
 }
 
 #[tokio::test]
-async fn the_gateway_takes_other_spellings_and_large_headers() {
+async fn the_gateway_accepts_alternative_json_encodings_and_large_headers() {
     let [clients, peers] = ports();
     let host = Host::new();
     let _member = host.start(&urls(clients, peers)).ready();
@@ -70,7 +70,7 @@ async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
         let page = || request(metrics, "GET /metrics", "", "");
         wait_until(sample, async || page().lines().any(|line| line == sample)).await;
     }
-    for (accept, is_classic) in [
+    for (accept, is_prometheus_text) in [
         ("text/plain; version=0.0.4", true),
         ("*/*", true),
         ("application/openmetrics-text;q=0", true),
@@ -87,7 +87,7 @@ async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
             page.contains("# TYPE etcd_mvcc_put_total counter\n"),
             !page.ends_with("# EOF\n"),
         ];
-        assert_eq!(signs, [is_classic; 4], "{accept}");
+        assert_eq!(signs, [is_prometheus_text; 4], "{accept}");
     }
     for (path, want) in [
         ("/livez/serializable_read", "\r\nok\n"),
@@ -107,20 +107,20 @@ async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
 }
 
 #[tokio::test]
-async fn only_the_setting_opens_the_member_list_and_the_log_names_it() {
+async fn listing_members_without_a_login_needs_a_setting_that_the_log_suggests() {
     let [clients, peers] = ports();
     let host = Host::new();
     let post = |path, body| status(&request(clients, &format!("POST /v3/{path}"), "", body)).to_owned();
     let lists = || ["{}", r#"{"linearizable":true}"#].map(|body| post("cluster/member/list", body));
-    let closed = host.start(&urls(clients, peers)).ready();
+    let default_member = host.start(&urls(clients, peers)).ready();
     enable_auth(&format!("127.0.0.1:{clients}")).await;
     assert_eq!(lists(), ["400", "400"]);
     wait_until("the hint", async || {
-        closed.log().matches("auth.open_member_list").count() == 1
+        default_member.log().matches("auth.open_member_list").count() == 1
     })
     .await;
-    drop(closed);
-    let _open = host
+    drop(default_member);
+    let _member_with_setting = host
         .start(&format!(
             "QUORATE_AUTH_OPEN_MEMBER_LIST=true {}",
             urls(clients, peers)

@@ -1,4 +1,4 @@
-//! etcd's procedures for members, and migration from etcd and back.
+//! Tests of etcd's membership procedures, and of migration from etcd and back.
 
 use quorate_api::etcdserverpb::{MemberPromoteRequest, MemberUpdateRequest};
 
@@ -6,7 +6,7 @@ use super::*;
 
 const ETCD_SNAPSHOT: &[u8] = include_bytes!("../../../../import/tests/snapshots/etcd-3.5.db");
 
-/// Returns the id of the new member.
+/// Adds a member with the peer port `peers`, and returns its id.
 async fn add(port: u16, peers: u16, is_learner: bool) -> u64 {
     let request = MemberAddRequest {
         peer_ur_ls: vec![url(peers)],
@@ -100,7 +100,7 @@ async fn two_members_form_a_cluster_and_publish_changed_settings() {
     let [a_clients, a_peers, b_clients, b_peers, new_clients] = ports();
     let list = format!("--initial-cluster a={},b={}", url(a_peers), url(b_peers));
     let a = host.start(&format!("--name a {list} {}", urls(a_clients, a_peers)));
-    wait_until("the reason", async || {
+    wait_until("the log message about the missing member", async || {
         a.log().contains("forms only when all of its members")
     })
     .await;

@@ -1,4 +1,5 @@
-//! A mock API server with the StatefulSet `q` in the namespace `test`. An evicted pod is replaced at once.
+//! A mock Kubernetes API server with the StatefulSet `q` in the namespace `test`. An evicted pod is replaced
+//! at once.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,14 +25,14 @@ use crate::test_cluster::quorate;
 #[derive(Default)]
 pub(super) struct State {
     pub(super) replicas: usize,
-    /// The revision of each pod. The template's is `new`.
+    /// The revision of each pod. The pod template's revision is `new`.
     pub(super) revisions: Vec<&'static str>,
     pub(super) terminating: Option<usize>,
     pub(super) set_annotations: Value,
     pub(super) template_annotations: Value,
     /// The data of the ConfigMap `q-rebuilds`.
     pub(super) records: BTreeMap<String, Value>,
-    /// The metadata of the claims. The uid of a claim is its name.
+    /// The metadata of the PersistentVolumeClaims. The uid of a claim is its name.
     pub(super) claims: BTreeMap<String, Value>,
     /// Every deletion and eviction, as `METHOD resource/name`.
     pub(super) changes: Vec<String>,
@@ -85,7 +86,7 @@ impl ApiServer {
         Self { state, port, account }
     }
 
-    /// Sets the size, and gives each pod this revision.
+    /// Sets the StatefulSet's size, and gives each pod this revision.
     pub(super) fn apply(&self, replicas: usize, revision: &'static str) {
         let mut state = self.state.lock().unwrap();
         state.replicas = replicas;

@@ -1,4 +1,5 @@
-//! The init container restores or recovers a volume once, and loses nothing.
+//! Tests of `quorate kubernetes prepare`, the init container. It restores a volume from a backup, or recovers
+//! the cluster from one surviving pod. `key` names the operation, which runs once on each `pending` pod.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,7 @@ fn prepare(volume: &Path, key: &str, pod: &str, pending: &[&str], flags: &[&str]
     prepare_with(volume, key, pod, json!({"pending": pending}), flags)
 }
 
-/// The pod is in the domain `q.test`, unless the flags name another.
+/// Runs `prepare`. The pod is in the DNS domain `q.test`, unless the flags name another.
 fn prepare_with(volume: &Path, key: &str, pod: &str, mut progress: Value, flags: &[&str]) -> CommandOutput {
     progress["token"] = json!("t");
     progress["pods"] = json!(["q-0", "q-1", "q-2"]);
@@ -145,7 +146,7 @@ async fn a_failed_restore_does_not_run_when_its_file_arrives() {
     );
     assert_eq!(prepare(volume, "k", "q-1", &all, &restore).code, Some(3));
 
-    // Once the reconciler has recorded the failure, a pod starts with its data, but not empty.
+    // Once the reconciler has recorded the failure, a pod with old data starts, and a pod without data fails.
     let failed = |volume| {
         prepare_with(
             volume,
@@ -181,7 +182,7 @@ async fn a_later_restore_starts_at_a_higher_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copied_volume_is_recovered_at_its_own_address_whatever_its_markers() {
+async fn a_copied_volume_is_recovered_at_its_own_address_despite_its_done_marker() {
     let volumes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let [survivor, other] = volumes.each_ref().map(|volume| volume.path());
     let file = survivor.join("backup.snap");

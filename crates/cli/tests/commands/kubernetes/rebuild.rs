@@ -1,4 +1,4 @@
-//! The conditions under which a restore starts, continues or is cancelled.
+//! Tests of when the Kubernetes reconciler's restore from a backup starts, continues or is cancelled.
 
 use std::path::Path;
 
@@ -29,8 +29,8 @@ fn has_failed(api: &ApiServer, name: &str) -> bool {
     progress["pending"] == json!([]) && progress["failure"].is_string()
 }
 
-fn record(api: &ApiServer, name: &str, token: &str, pending: &[&str]) {
-    let progress = json!({"token": token, "pods": PODS, "pending": pending});
+fn record(api: &ApiServer, name: &str, set_uid: &str, pending: &[&str]) {
+    let progress = json!({"token": set_uid, "pods": PODS, "pending": pending});
     api.state
         .lock()
         .unwrap()
@@ -62,7 +62,7 @@ async fn a_restore_without_its_file_touches_no_pod_and_stays_failed() {
     }
     assert!(has_failed(&api, NAME) && api.changes().is_empty());
 
-    // With a new id, the same file starts a restore.
+    // Without the record of the failure, as with a new restore id, the same file starts a restore.
     api.state.lock().unwrap().records.clear();
     finish(api.command(&preflight), 0).await;
     assert!(api.state.lock().unwrap().records.is_empty());
@@ -105,7 +105,7 @@ async fn only_an_upgrade_that_repeats_a_running_restore_lets_it_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reconciler_with_earlier_values_leaves_a_restore_to_its_successor() {
+async fn a_reconciler_with_outdated_helm_values_does_not_start_a_restore() {
     let api = with_restore("old").await;
     let mut reconciler = Running::start(api.command(&["reconcile", "--watch"]));
     reconciler.wait_for_log("a newer reconciler must start").await;
@@ -113,16 +113,16 @@ async fn a_reconciler_with_earlier_values_leaves_a_restore_to_its_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn progress_from_an_earlier_chart_is_used_unless_it_was_copied() {
+async fn progress_from_an_earlier_helm_chart_is_used_unless_it_is_from_another_stateful_set() {
     let preflight = with_restore_flags(&["preflight", "--replicas", "3"], Path::new("/pruned.snap"));
     let cases = [
         ("uid", &[][..], 0, ""),
         ("uid", &PODS[..], 1, "left unfinished"),
         ("another StatefulSet", &[][..], 1, "No such file"),
     ];
-    for (token, pending, code, want) in cases {
+    for (set_uid, pending, code, want) in cases {
         let api = with_restore("old").await;
-        record(&api, "restore-k", token, pending);
+        record(&api, "restore-k", set_uid, pending);
         let log = finish(api.command(&preflight), code).await;
         assert!(log.contains(want), "{log}");
         assert_eq!(progress(&api, "restore-k")["pending"], json!([]));

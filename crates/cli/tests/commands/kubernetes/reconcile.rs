@@ -1,4 +1,4 @@
-//! Scaling, updates, authentication and the checks.
+//! Tests of `quorate kubernetes reconcile` and `preflight`: scaling, updates, authentication and `--check`.
 
 use std::fs;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
     replicas.replace().await;
     reconciler.wait_for_log("enabled authentication").await;
 
-    // A release without the password, as after a rollback.
+    // A Helm release without the password, as after a rollback.
     let anonymous = |arguments| replicas.connect(api.command(arguments));
     finish(anonymous(&["reconcile"]), 0).await;
     api.state.lock().unwrap().set_annotations = json!({"quorate/backups": "enabled"});
@@ -111,7 +111,7 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn claims_are_protected_and_outlive_a_removal_in_another_cluster() {
+async fn volume_claims_are_protected_and_a_removal_record_of_another_cluster_deletes_none() {
     let api = ApiServer::start().await;
     api.apply(3, "new");
     let options = "argocd.argoproj.io/sync-options";
@@ -119,8 +119,8 @@ async fn claims_are_protected_and_outlive_a_removal_in_another_cluster() {
         let mut state = api.state.lock().unwrap();
         let removal = json!({"cluster": "before the recovery", "claim": "data-q-3"});
         state.records.insert("removal.q-3".to_owned(), removal);
-        let own = json!({"annotations": {options: "Validate=false,Prune=false"}});
-        state.claims.insert("data-q-1".to_owned(), own);
+        let existing_metadata = json!({"annotations": {options: "Validate=false,Prune=false"}});
+        state.claims.insert("data-q-1".to_owned(), existing_metadata);
     }
     let replicas = Replicas::start(3);
     finish(replicas.connect(api.command(&["reconcile"])), 0).await;

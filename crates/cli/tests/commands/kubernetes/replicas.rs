@@ -36,16 +36,16 @@ impl Replicas {
     }
 
     pub(super) fn grow(&mut self, count: usize) {
-        for own in self.processes.len()..count {
+        for ordinal in self.processes.len()..count {
             let entry = |n: usize| {
                 let ports = &self.ports[3 * n..];
                 format!("q-{n}=127.0.0.1:{}/{}/{}", ports[0], ports[1], ports[2])
             };
-            let list: Vec<_> = (0..3).chain((own >= 3).then_some(own)).map(entry).collect();
-            let name = format!("q-{own}");
+            let list: Vec<_> = (0..3).chain((ordinal >= 3).then_some(ordinal)).map(entry).collect();
+            let name = format!("q-{ordinal}");
             let mut command = quorate(&["serve", "--name", &name, "--replicas", &list.join(",")]);
             command.args(["--bind", "127.0.0.1", "--http", "off", "--log", "off"]);
-            command.args((own >= 3).then_some("--join")).args(self.flags);
+            command.args((ordinal >= 3).then_some("--join")).args(self.flags);
             command.arg("--data-dir").arg(self.directory.path().join(name));
             self.processes.push(spawn(command));
         }
@@ -89,7 +89,7 @@ fn spawn(command: Command) -> Child {
     command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
 }
 
-/// Runs a command to its end, checks its exit code, and returns its log.
+/// Runs a command until it exits, checks its exit code, and returns its log.
 pub(super) async fn finish(command: Command, code: i32) -> String {
     let output = timeout(TIMEOUT, spawn(command).wait_with_output())
         .await
@@ -100,7 +100,6 @@ pub(super) async fn finish(command: Command, code: i32) -> String {
     log
 }
 
-/// A command that is still running.
 pub(super) struct Running {
     pub(super) process: Child,
     log: Lines<BufReader<ChildStderr>>,

@@ -1,4 +1,4 @@
-//! `--config` and its reloads.
+//! Tests of `quorate run --config`, and of reloading that file on SIGHUP.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -18,7 +18,7 @@ async fn a_reload_touches_only_what_has_changed() {
     .await;
 }
 
-/// A role that records its starts and stops, and its supervisor's process id.
+/// The TOML table of a role whose hooks record its starts and stops, and its supervisor's process id.
 fn table(role: &str, more: &str) -> String {
     format!(
         "[roles.{role}]
@@ -97,7 +97,7 @@ fn reloads(scenario: &Scenario<'_>) {
     );
 }
 
-/// Reading a FIFO blocks the supervisor's loop.
+/// The config file is replaced by a FIFO, so that the reload blocks the supervisor's loop.
 fn a_blocked_supervisor_stops_renewing(scenario: &Scenario<'_>) {
     let file = scenario.path("roles.toml");
     fs::write(&file, table(scenario.role, "")).unwrap();
@@ -113,7 +113,7 @@ fn a_blocked_supervisor_stops_renewing(scenario: &Scenario<'_>) {
 
 #[test]
 fn an_invalid_file_is_reported() {
-    let two =
+    let duplicate_vip =
         "[roles.a]\nvip = '192.0.2.1'\ninterface = 'x'\n[roles.b]\nvip = '192.0.2.1/24'\ninterface = 'x'";
     let cases = [
         ("", "at least one table"),
@@ -130,7 +130,7 @@ fn an_invalid_file_is_reported() {
             "[roles.a]\nprogram = ['true']\n[[roles.a.check]]\ninterval = 1",
             "required arguments",
         ),
-        (two, "both have 192.0.2.1"),
+        (duplicate_vip, "both have 192.0.2.1"),
     ];
     let file = tempfile::NamedTempFile::new().unwrap();
     for (text, expected) in cases {

@@ -1,4 +1,5 @@
-//! Mutual exclusion: whatever is killed or frozen, the old holder's processes are gone before the next one starts.
+//! Tests that `quorate run` never runs a role's program on two candidates, whatever is killed or frozen. Each
+//! candidate has a supervisor process, and a watchdog process that starts and stops the program.
 
 use std::fs::{self, File};
 
@@ -7,9 +8,9 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use super::scenario::{Scenario, run_scenarios, wait_for};
 use crate::test_cluster::TestCluster;
 
-/// Ignores SIGTERM, and has a child in its group and another in a session of its own.
+/// A script that ignores SIGTERM, and starts one child in its process group and one in a new session.
 const IGNORES_SIGTERM: &str = "trap '' TERM; sleep 600 & setsid sleep 600 &";
-/// Only the deadline can end such a program, and a failed candidate does not compete.
+/// With these flags, only the lease's deadline kills the program, and a failed candidate does not run again.
 const NO_STOP_TIMEOUT: &[&str] = &["--stop-timeout", "1h", "--restart", "never"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,7 +57,8 @@ fn supervisor_frozen(scenario: &Scenario<'_>) {
     scenario.wait_for_start("a", second.token);
 }
 
-/// Both processes freeze between the grant and the start, and thaw after the role has moved on.
+/// b's supervisor and watchdog freeze after b wins the role but before its program starts, until c takes
+/// over.
 fn frozen_before_the_start(scenario: &Scenario<'_>) {
     let (a, first, b) = scenario.pair(&["--restart", "never"], "");
     let pid = b.pid().as_raw_pid();
@@ -69,7 +71,7 @@ fn frozen_before_the_start(scenario: &Scenario<'_>) {
     let _c = scenario.with_program("c", &[], "");
     scenario.wait_for_start("c", first.token);
 
-    // It is gone if this thread was so slow that the supervisor took over.
+    // Ignore the error: if this thread was slow, the supervisor has already killed the frozen watchdog.
     let _ = kill_process(watchdog, Signal::CONT);
     let stat = format!("/proc/{}/stat", watchdog.as_raw_pid());
     wait_for("the watchdog to exit", || {
@@ -97,7 +99,7 @@ fn watchdog_fails(scenario: &Scenario<'_>, signal: Signal) {
 
 fn both_killed(scenario: &Scenario<'_>) {
     let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, "trap '' TERM HUP; sleep 600 &");
-    // Neither may see the other die.
+    // Freeze the supervisor first, so that neither it nor the watchdog can react to the other's death.
     a.signal(Signal::STOP);
     kill_process(first.watchdog, Signal::KILL).unwrap();
     a.signal(Signal::KILL);
@@ -122,7 +124,7 @@ fn both_killed_under_a_daemon(scenario: &Scenario<'_>) {
     a.signal(Signal::KILL);
     let wait_for_end = |file| wait_for(file, || File::open(scenario.path(file)).unwrap().try_lock().ok());
     wait_for_end("lock");
-    // Only a cgroup holds a process that has left the group.
+    // Without a cgroup, nothing kills a process that has left the process group, so the test must.
     if a.log().contains("the program gets no cgroup") {
         kill_process(pid("escaped.pid"), Signal::KILL).unwrap()
     } else {

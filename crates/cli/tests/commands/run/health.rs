@@ -1,4 +1,4 @@
-//! A healthy candidate serves, whatever is wrong with the others.
+//! Tests that `quorate run` gives a role to a healthy candidate, whatever is wrong with the other candidates.
 
 use std::fs;
 use std::io::{self, Write};
@@ -67,7 +67,7 @@ fn host_check(scenario: &Scenario<'_>) {
     );
 }
 
-/// When every check fails, the best candidate holds the role.
+/// A failed check lowers the priority by its weight. If both fail, the higher priority still holds the role.
 fn weight(scenario: &Scenario<'_>) {
     let flags = [
         "--host-check",
@@ -92,7 +92,8 @@ fn weight(scenario: &Scenario<'_>) {
     );
 }
 
-/// Each broken candidate is ready again before the other one fails.
+/// Two failing candidates of high priority could alternate forever, as each one's backoff ends before its
+/// rival fails.
 fn failing_candidates_do_not_starve_a_healthy_one(scenario: &Scenario<'_>) {
     let program = "until [ -e go ]; do sleep 0.1; done; sleep 2; false";
     let _broken = [("a", "120"), ("b", "110")].map(|(name, priority)| {
@@ -132,7 +133,7 @@ fn a_failing_preemptor_gives_the_role_back(scenario: &Scenario<'_>) {
     scenario.wait_for_start("b", third.token);
 }
 
-/// Standard error is a full pipe from the start.
+/// The role fails over even if logging blocks, because standard error is a full pipe.
 fn stalled_log(scenario: &Scenario<'_>) {
     let (_reader, mut writer) = io::pipe().unwrap();
     fcntl_setfl(&writer, OFlags::NONBLOCK).unwrap();
@@ -155,7 +156,7 @@ fn stalled_log(scenario: &Scenario<'_>) {
     assert_eq!(wait_for("the exit", || a.0.try_wait().unwrap()).code(), Some(1));
 }
 
-/// Neither the supervisor nor the check's shell shows the text of the check.
+/// The check's text is not in the command line of the supervisor or of the check's shell.
 fn command_lines(scenario: &Scenario<'_>) {
     let check = "cat /proc/$$/cmdline /proc/$PPID/cmdline >tmp && mv tmp lines # needle";
     let a = scenario.candidate("a", &["--check", check, "--on-change", "true"]);

@@ -1,4 +1,4 @@
-//! Hooks, the check and the probe.
+//! Tests of `quorate run`: its hooks, its health check (`--check`) and its HTTP probe.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
 use crate::test_cluster::{args, run};
 
 const ON_ACTIVE: &str = "echo active $QUORATE_CANDIDATE >>events";
-/// Records nothing at startup, when there is no token.
+/// Records nothing at startup, when there is no fencing token yet.
 const ON_STANDBY: &str = r#"[ -z "$QUORATE_FENCING_TOKEN" ] || echo standby $QUORATE_CANDIDATE >>events"#;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,12 +33,12 @@ async fn checks_decide_which_candidates_are_eligible() {
     run_scenarios(&[
         ("frozen-program", frozen_program),
         ("start-period", start_period),
-        ("independent-check", independent_check),
+        ("standby-check", standby_runs_the_check_too),
     ])
     .await;
 }
 
-/// The role is renewed while a hook runs for longer than the TTL.
+/// The holder keeps renewing its lease on the role while a hook runs for longer than the TTL.
 fn slow_hook(scenario: &Scenario<'_>) {
     let on_standby = format!(r#"[ -z "$QUORATE_FENCING_TOKEN" ] || sleep 5; {ON_STANDBY}"#);
     let flags = ["--on-active", ON_ACTIVE, "--on-standby", &on_standby];
@@ -51,7 +51,8 @@ fn slow_hook(scenario: &Scenario<'_>) {
     assert!(a.log().contains("released the role"));
 }
 
-/// What the active hook started is left for the standby hook, which runs even without the supervisor.
+/// If the supervisor is killed, the standby hook still runs, and stops the daemon that the active hook
+/// started.
 fn orphaned_hook(scenario: &Scenario<'_>) {
     let on_active = "sleep 600 & echo $! >daemon";
     let on_standby = "[ ! -e daemon ] || { kill $(cat daemon) && echo stopped the daemon >>events; }";
@@ -61,7 +62,8 @@ fn orphaned_hook(scenario: &Scenario<'_>) {
     scenario.wait_for_event("stopped the daemon");
 }
 
-/// Each hook starts a daemon, and waits until that of the other one is gone, as init scripts do.
+/// Like an init script, each hook stops the previous hook's daemon, waits for its exit, and starts a new
+/// daemon.
 fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
     let hook =
         "if [ -e daemon ]; then kill $(cat daemon); while kill -0 $(cat daemon); do sleep 0.1; done; fi
@@ -100,7 +102,7 @@ fn failing_standby_hook(scenario: &Scenario<'_>) {
     let crashed = Instant::now();
     kill_process_group(first.program, Signal::KILL).unwrap();
     let second = scenario.wait_for_start("b", first.token);
-    // A holder that was still running had at least the stop margin left.
+    // The standby hook failed, so b must wait for a's lease to expire, which takes at least `--stop-margin`.
     assert!(crashed.elapsed() > Duration::from_millis(600));
     a.wait_for_log("the stop is not confirmed");
     assert!(!a.log().contains("released the role"));
@@ -131,7 +133,7 @@ fn startup(scenario: &Scenario<'_>) {
     failed.assert_failed(1, &[]);
     assert!(failed.err.contains("exited with code 3 at startup"), "{failed:?}");
 
-    // A second copy must not stop the service of the first.
+    // A second `quorate run` with the same name must not run the standby hook, which would stop the service.
     let flags = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN. >>events"];
     let _a = scenario.candidate("a", &flags);
     let second = run(scenario.command("a", &flags));
@@ -186,7 +188,7 @@ fn start_period(scenario: &Scenario<'_>) {
 }
 
 /// Without a program or an active hook, a standby runs the check too.
-fn independent_check(scenario: &Scenario<'_>) {
+fn standby_runs_the_check_too(scenario: &Scenario<'_>) {
     let check = [
         "--check",
         "test -e up-$QUORATE_CANDIDATE",

@@ -1,4 +1,4 @@
-//! `--from-keepalived`.
+//! Tests of `quorate run --from-keepalived`, which translates a keepalived configuration to TOML.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Arguments, the environment, signals, exit codes, backoff and hand-overs.
+//! Tests of `quorate run`: arguments, the environment, signals, exit codes, backoff and hand-overs.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -20,7 +20,7 @@ async fn signals_and_exit_codes_pass_through() {
         ("stop-timeout", stop_timeout),
         ("backoff", backoff),
         ("preemption", preemption),
-        ("broken-primary", broken_primary),
+        ("failing-preemptor", failing_preemptor_backs_off),
         ("transfer", transfer),
     ])
     .await;
@@ -51,7 +51,7 @@ fn signals(scenario: &Scenario<'_>) {
     assert_eq!(a.exit_code(), Some(42));
 }
 
-/// A child gets the time to stop even after the program has exited, but no more than the timeout.
+/// The program's child process gets up to `--stop-timeout` to stop, even after the program has exited.
 fn stop_timeout(scenario: &Scenario<'_>) {
     let child =
         "(trap 'sleep 0.2; echo flushed >>events' TERM; echo ready >>events; while :; do sleep 1; done) &";
@@ -98,7 +98,7 @@ fn preemption(scenario: &Scenario<'_>) {
     scenario.wait_for_start("a", second.token);
 }
 
-/// The preferred candidate leaves the role where a transfer put it, and the command warns of others that do not.
+/// After a transfer, the former holder does not preempt. The command warns if another candidate will preempt.
 fn transfer(scenario: &Scenario<'_>) {
     let preempt = |priority| ["--priority", priority, "--preempt", "--preempt-delay", "0s"];
     let transfer = |to| {
@@ -134,7 +134,7 @@ fn transfer(scenario: &Scenario<'_>) {
     assert!(transfer("a").contains("c has a higher priority and preempts"));
 }
 
-fn broken_primary(scenario: &Scenario<'_>) {
+fn failing_preemptor_backs_off(scenario: &Scenario<'_>) {
     let _a = scenario.with_program("a", &[], "");
     scenario.wait_for_start("a", 0);
     let b = scenario.candidate(

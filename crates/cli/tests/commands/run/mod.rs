@@ -1,4 +1,4 @@
-//! `quorate run` without addresses, which need root and are tested in tests/faults.
+//! Tests of `quorate run`, except for virtual IP addresses, which need root and are tested in tests/faults.
 
 mod config;
 mod exclusion;

@@ -1,4 +1,4 @@
-//! Candidates for one role, and the file in which their programs and hooks record what they do.
+//! Fixture for `quorate run`: candidates for one role, whose programs and hooks log to the file `events`.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -13,8 +13,8 @@ use tempfile::TempDir;
 
 use crate::test_cluster::{TIMEOUT, TestCluster, quorate};
 
-/// Begins a test program. Its descendants inherit the lock, so it records an overlap if any process of an earlier holder
-/// exists, even a frozen one.
+/// The first line of a test program. Child processes inherit the file lock, so the program logs `overlap` if
+/// any process of an earlier holder still exists, even a frozen one.
 const LOCK: &str = "exec 9>>lock; flock -n 9 || echo overlap >>events";
 const RECORD_START: &str = r#"echo "start $QUORATE_CANDIDATE $QUORATE_FENCING_TOKEN $$ $PPID" >>events"#;
 
@@ -88,7 +88,7 @@ impl<'a> Scenario<'a> {
     pub(super) fn priority(&self, candidate: &str) -> Option<u64> {
         let role = self.cluster.json(&["role", "show", self.role]);
         let mut candidates = role["candidates"].as_array()?.iter();
-        candidates.find(|one| one["name"] == candidate)?["priority"].as_u64()
+        candidates.find(|info| info["name"] == candidate)?["priority"].as_u64()
     }
 
     pub(super) fn wait_for_standbys(&self, count: usize) {
@@ -127,7 +127,7 @@ impl<'a> Scenario<'a> {
         self.candidate(name, &[flags, &["--", "sh", "-c", &script][..]].concat())
     }
 
-    /// The holder `a`, its start, and the standby `b`.
+    /// Starts two candidates. Returns the holder `a`, the start of its program, and the standby `b`.
     pub(super) fn pair(&self, flags: &[&str], setup: &str) -> (Candidate, Start, Candidate) {
         let holder = self.with_program("a", flags, setup);
         let start = self.wait_for_start("a", 0);
@@ -150,7 +150,7 @@ impl<'a> Scenario<'a> {
         events.lines().filter_map(parse).collect()
     }
 
-    /// Waits until `candidate` starts its program with a token above `after`.
+    /// Waits until `candidate` starts its program with a fencing token above `after`.
     pub(super) fn wait_for_start(&self, candidate: &str, after: u64) -> Start {
         wait_for(&format!("the start of {candidate}"), || {
             let mut starts = self.starts().into_iter();
@@ -178,7 +178,8 @@ impl Drop for Scenario<'_> {
     }
 }
 
-/// A supervisor. Dropping it kills it, and its watchdog then stops the program.
+/// A `quorate run` process (the supervisor), killed on drop. Its watchdog child process then stops the
+/// program.
 pub(super) struct Candidate {
     child: Child,
     log: PathBuf,
