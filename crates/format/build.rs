@@ -1,4 +1,4 @@
-//! Compiles the durable messages in pure Rust (protox), so that no protoc is needed.
+//! Compiles the protobuf messages of the stored formats in pure Rust (protox), so that no protoc is needed.
 
 use std::error::Error;
 use std::path::PathBuf;

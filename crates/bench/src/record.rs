@@ -1,4 +1,4 @@
-//! The outcome of each write of a round.
+//! The outcome of each write in one round of the failover benchmark.
 //!
 //! A record holds the times (`CLOCK_MONOTONIC`, in nanoseconds) at which the write was due, was passed to the
 //! client, and was acknowledged. Writes that were never sent are only counted. [`crate::gap`] and
@@ -84,7 +84,7 @@ impl Records {
 
     /// The longest delay between a write's due time and its sending.
     #[must_use]
-    pub fn latest_ns(&self) -> u64 {
+    pub fn max_delay_ns(&self) -> u64 {
         let lateness = |write: &Write| write.sent_ns.saturating_sub(write.due_ns);
         self.writes.iter().map(lateness).max().unwrap_or(0)
     }
@@ -126,6 +126,6 @@ mod tests {
         }
         records.skip(2);
         assert_eq!(records.late(5), 4);
-        assert_eq!(records.latest_ns(), 20);
+        assert_eq!(records.max_delay_ns(), 20);
     }
 }

@@ -1,6 +1,7 @@
 //! The results of a failover benchmark.
 //!
-//! A fault's figures cover only its own rounds. A figure that was not measured is absent, not 0.
+//! Each round injects one fault. Its gap is the client's write outage. A figure that was not measured is
+//! absent, not 0.
 
 use crate::gap::Gap;
 use crate::percentile::{Percentiles, milliseconds};
@@ -30,7 +31,7 @@ pub struct Environment {
     pub profile: Option<String>,
     /// Objects in the catalog.
     pub objects: u64,
-    /// Megabytes of rows.
+    /// Megabytes of filler data (ballast) that were loaded to enlarge the state.
     pub ballast_mb: u64,
     /// The commit of the source.
     pub commit: String,
@@ -49,7 +50,7 @@ pub struct Environment {
 /// The figures of one round in milliseconds, for investigating outliers.
 #[derive(Debug, Clone)]
 pub struct RoundFigures {
-    /// The gap.
+    /// The length of the client's write outage.
     pub gap_ms: f64,
     /// The start of the gap relative to the fault. Negative if it began before the fault.
     pub gap_from_ms: f64,
@@ -60,7 +61,7 @@ pub struct RoundFigures {
 }
 
 impl RoundFigures {
-    fn of(round: &Round) -> Option<Self> {
+    fn from_round(round: &Round) -> Option<Self> {
         let gap = round.gap?;
         let steps = round.steps.iter();
         Some(Self {
@@ -109,7 +110,7 @@ pub struct FaultResult {
     pub duplicated: u64,
     /// Rounds in which no write sent after the fault was acknowledged.
     pub unrecovered: u64,
-    /// Rounds that cost more than one term: an election failed, or leadership changed again.
+    /// Rounds in which the Raft term rose by more than one: an election failed, or leadership changed again.
     pub extra_election_rounds: u64,
     /// Writes that were sent more than one period late, or never.
     pub late_sends: u64,
@@ -125,12 +126,12 @@ impl FaultResult {
         let stall_free: Vec<&Round> = rounds.iter().filter(|round| round.stalled_ns == 0).collect();
         let stall_free_gaps_ns: Vec<u64> = stall_free.iter().filter_map(|round| round.gap_ns()).collect();
         let steps: Vec<Steps> = rounds.iter().map(|round| round.steps.clone()).collect();
-        let sum = |of: fn(&Round) -> u64| rounds.iter().map(of).sum();
+        let sum = |field: fn(&Round) -> u64| rounds.iter().map(field).sum();
         Self {
             system: system.to_owned(),
             fault: fault.to_owned(),
             rounds: rounds.len() as u64,
-            each: rounds.iter().filter_map(RoundFigures::of).collect(),
+            each: rounds.iter().filter_map(RoundFigures::from_round).collect(),
             gap_ms: Percentiles::of_ns(&gaps_ns),
             stall_free_rounds: stall_free.len() as u64,
             stall_free_gap_ms: Percentiles::of_ns(&stall_free_gaps_ns),
@@ -142,8 +143,8 @@ impl FaultResult {
             duplicated: sum(|round| round.anomalies.duplicated),
             unrecovered: sum(|round| u64::from(round.gap.is_none())),
             extra_election_rounds: sum(|round| u64::from(round.had_extra_election)),
-            late_sends: sum(|round| round.late),
-            latest_send_ms: milliseconds(rounds.iter().map(|round| round.latest_ns).max().unwrap_or(0)),
+            late_sends: sum(|round| round.late_sends),
+            latest_send_ms: milliseconds(rounds.iter().map(|round| round.max_delay_ns).max().unwrap_or(0)),
             leader_mb: rounds.iter().filter_map(|round| round.leader_mb).max(),
         }
     }
@@ -221,8 +222,8 @@ pub(crate) mod tests {
                 Vec::new()
             },
             writes: 1_000,
-            late: 2,
-            latest_ns: 1_500_000,
+            late_sends: 2,
+            max_delay_ns: 1_500_000,
             leader_mb: Some(40),
             ..Round::default()
         };

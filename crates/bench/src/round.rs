@@ -1,5 +1,5 @@
-//! One round: start the writes, inject a fault at the leader, wait for recovery, restore the member, and
-//! check the writes.
+//! One round of the failover benchmark: start the writes, inject a fault at the leader, wait for recovery,
+//! restore the member, and check the writes. The round's gap is the client's write outage.
 
 use std::time::Duration;
 
@@ -21,17 +21,16 @@ use crate::system::System;
 pub(crate) const PERIOD: Duration = Duration::from_millis(1);
 /// The minimum number of acknowledged writes before the fault.
 const WARM_UP_WRITES: usize = 200;
-/// The warm-up writes must be acknowledged within this time.
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum random delay before the fault, so that faults are not synchronized with heartbeats.
 const JITTER: Duration = Duration::from_millis(120);
 /// A round counts as unrecovered, and has no gap, if no write is acknowledged for this long.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the measurement continues after recovery, before the member is restored, to catch a second
-/// silence.
-const TAIL: Duration = Duration::from_millis(200);
+/// outage.
+const TIME_AFTER_RECOVERY: Duration = Duration::from_millis(200);
 
-/// How long a stopped leader stays stopped. If it resumed sooner, it would count as falsely suspected, and
+/// How long a leader stays paused by SIGSTOP. If it resumed sooner, it would count as falsely suspected, and
 /// the failure detector would back off for the next round.
 const FROZEN_MIN: Duration = Duration::from_secs(1);
 
@@ -44,13 +43,12 @@ pub(crate) struct Round {
     pub(crate) fault_ns: u64,
     pub(crate) steps: Steps,
     pub(crate) writes: u64,
-    pub(crate) late: u64,
-    pub(crate) latest_ns: u64,
+    pub(crate) late_sends: u64,
+    pub(crate) max_delay_ns: u64, // The longest delay in sending a write.
     pub(crate) failed: u64,
-    /// The error of the first failed call.
     pub(crate) first_failure: Option<String>,
     pub(crate) anomalies: Anomalies,
-    /// The fault cost more than one term: an election failed, or leadership changed again.
+    /// The Raft term rose by more than one: an election failed, or leadership changed again.
     pub(crate) had_extra_election: bool,
     /// The length of the machine's longest stall during the measurement, or 0.
     pub(crate) stalled_ns: u64,
@@ -105,7 +103,7 @@ pub(crate) async fn run(
     if fault.ends_a_process() {
         monitor.member_exited();
     }
-    sleep(TAIL).await;
+    sleep(TIME_AFTER_RECOVERY).await;
     let end_ns = now_ns();
     let steps = if recovered.is_some() && fault != LeaderFault::None {
         system.steps(before).await?
@@ -113,10 +111,10 @@ pub(crate) async fn run(
         Vec::new()
     };
 
-    // A silence that extends past `end_ns` counts in full. Let it end before restoring the member, which
+    // An outage that extends past `end_ns` counts in full. Let it end before restoring the member, which
     // could prolong it.
     let next_ack = load.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
-    // A timeout here is not an error: the system then has no credible gap, or fails the check of the records.
+    // A timeout here is not an error: the outage then shows in the gap, or in the check of the records.
     let _ = timeout(RECOVERY_TIMEOUT, next_ack).await;
     if fault == LeaderFault::Stop {
         sleep(FROZEN_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
@@ -134,8 +132,8 @@ pub(crate) async fn run(
         fault_ns,
         steps: after_fault(&steps, fault_ns, writes),
         writes: writes.len() as u64,
-        late: records.late(ns(PERIOD)),
-        latest_ns: records.latest_ns(),
+        late_sends: records.late(ns(PERIOD)),
+        max_delay_ns: records.max_delay_ns(),
         failed: records.failed().count() as u64 + u64::from(transfer_error.is_some()),
         first_failure: transfer_error.or_else(|| first_failure(&records)),
         anomalies,

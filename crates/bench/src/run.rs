@@ -74,22 +74,22 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
     if options.ballast_mb > 0 {
         ballast(&cluster, options.ballast_mb, progress).await?;
     }
-    let mut others: Vec<Box<dyn System>> = Vec::new();
+    let mut etcd_clusters: Vec<Box<dyn System>> = Vec::new();
     if let Some(program) = &options.compare_etcd {
         for timing in Timing::ALL {
             let etcd = etcd::EtcdCluster::start(program, timing, options.replicas, data_dir.path()).await?;
             progress(format!("started {}", etcd.name()));
-            others.push(Box::new(etcd));
+            etcd_clusters.push(Box::new(etcd));
         }
     }
     let monitor = StallMonitor::start(data_dir.path())
         .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
-    if let Err(error) = measure(options, &cluster, &others, &monitor, progress, &mut report).await {
+    if let Err(error) = measure(options, &cluster, &etcd_clusters, &monitor, progress, &mut report).await {
         report.aborted = Some(chain(&error));
     }
     cluster.stop().await;
-    for other in others {
-        other.stop().await;
+    for etcd in etcd_clusters {
+        etcd.stop().await;
     }
     data_dir.finish(report.is_clean(), progress);
     report.environment.load_after = host_stats::load();
@@ -100,14 +100,14 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
 async fn measure(
     options: &Options,
     cluster: &quorate::QuorateCluster,
-    others: &[Box<dyn System>],
+    etcd_clusters: &[Box<dyn System>],
     monitor: &StallMonitor,
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), BenchError> {
     let max_wait = settle_timeout(options.ballast_mb);
     let systems: Vec<&dyn System> = std::iter::once(cluster as &dyn System)
-        .chain(others.iter().map(|other| &**other))
+        .chain(etcd_clusters.iter().map(|etcd| &**etcd))
         .collect();
     let mut series: Vec<(LeaderFault, &dyn System, Vec<Round>)> = Vec::new();
     for fault in &options.faults {
@@ -148,8 +148,8 @@ fn report_round(
     round: &Round,
     progress: &Progress,
 ) {
-    let bad = round.gap.is_none() || round.failed + round.anomalies.lost + round.anomalies.duplicated > 0;
-    if !bad && number != 1 && number != rounds && !number.is_multiple_of(PROGRESS_EVERY) {
+    let is_bad = round.gap.is_none() || round.failed + round.anomalies.lost + round.anomalies.duplicated > 0;
+    if !is_bad && number != 1 && number != rounds && !number.is_multiple_of(PROGRESS_EVERY) {
         return;
     }
     let gap = round.gap_ns().map_or_else(

@@ -28,7 +28,6 @@ use crate::worker_pool::{WorkerPool, WorkerSpec, open_files_max};
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long all sessions may take to open or to resume.
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(600);
-/// The number of keepalives that a session sends per TTL.
 const KEEP_ALIVES_PER_TTL: u32 = 3;
 /// A replica's connection limit, less a few for clients other than the workers.
 const CONNECTIONS_MAX: usize = 16_000;
@@ -97,12 +96,12 @@ impl SessionReport {
             self.workers_cores,
             self.bytes_per_session,
         );
-        if let Some(of) = &self.resumed_ms {
+        if let Some(times) = &self.resumed_ms {
             let _ = writeln!(
                 text,
                 "{:>12.0} ms median time to resume after the leader is killed (p90 {:.0}, max {:.0})\n\
                  {:>12} sessions lost",
-                of.p50, of.p90, of.max, self.lost
+                times.p50, times.p90, times.max, self.lost
             );
             let counts: Vec<String> = self.resumed.iter().map(usize::to_string).collect();
             let _ = writeln!(
@@ -196,8 +195,8 @@ async fn measure_sessions(
         leader.kill()?;
         let status = pool.settled(options.sessions, SESSIONS_TIMEOUT).await?;
         let remaining = session_count(&cluster).await?;
-        // A worker may not learn until its next request that its session has ended, so also count those that
-        // the leader lacks.
+        // A worker may not learn until its next request that its session has ended, so also count the
+        // sessions that are missing on the new leader.
         lost = status.closed.max(options.sessions.saturating_sub(remaining));
         resumed_ns = status
             .ready_ns
@@ -233,7 +232,6 @@ fn memory(process: &Process) -> u64 {
     process.pid().and_then(resident_bytes).unwrap_or_default()
 }
 
-/// The number of sessions that the current leader has.
 async fn session_count(cluster: &Cluster) -> Result<usize, BenchError> {
     let metrics = Metrics::of(leader(cluster).await?).await?;
     #[expect(
@@ -244,7 +242,6 @@ async fn session_count(cluster: &Cluster) -> Result<usize, BenchError> {
     Ok(metrics.sum("quorate_sessions") as usize)
 }
 
-/// Counts the times in each bucket of `BUCKET_MS`.
 fn histogram(times_ns: &[u64]) -> Vec<usize> {
     let mut buckets = Vec::new();
     for at_ns in times_ns {

@@ -1,9 +1,10 @@
-//! Detects stalls of the machine itself during a round.
+//! Detects stalls of the machine itself during a round of the failover benchmark.
 //!
 //! Two probe threads time trivial operations: one sleeps for a millisecond in a loop, and the other syncs one
-//! byte to a file next to the members' data. If either takes 10 ms or more, the round's gap reflects the
-//! machine as much as the cluster. The main figures still include all rounds; those without stalls are also
-//! reported separately. Before each fault, the benchmark waits for the machine to become quiet.
+//! byte to a file next to the members' data. If either takes 10 ms or more, the measured write outage
+//! reflects the machine as much as the cluster. The main figures still include all rounds; those without
+//! stalls are also reported separately. Before each fault, the benchmark waits for the machine to become
+//! quiet.
 //!
 //! The cause of a stall is not determined. The members also load the machine, so a cluster with its own cores
 //! and disk sees fewer stalls.
@@ -19,11 +20,8 @@ use std::time::Duration;
 
 use crate::clock::{now_ns, ns};
 
-/// How long the sleeping probe sleeps.
 const PROBE_SLEEP: Duration = Duration::from_millis(1);
-/// The interval between syncs of the disk probe.
 const SYNC_INTERVAL: Duration = Duration::from_millis(10);
-/// The shortest delay that counts as a stall.
 pub(crate) const STALL_MS: u64 = 10;
 /// The machine is quiet after this long without a stall.
 const QUIET_PERIOD: Duration = Duration::from_millis(500);
@@ -178,13 +176,13 @@ mod tests {
     fn longest_overlapping_stall_counts_in_full() {
         let stalls = [(10, 30), (50, 55), (90, 120)];
         let cases = [
-            ("before all", 0, 10, 0),
-            ("one begins within", 0, 11, 20),
-            ("one ends within", 29, 40, 20),
-            ("between two", 30, 50, 0),
-            ("one within", 40, 60, 5),
-            ("around all", 0, 200, 30),
-            ("within one", 100, 101, 30),
+            ("the interval ends before all stalls", 0, 10, 0),
+            ("a stall begins in the interval", 0, 11, 20),
+            ("a stall ends in the interval", 29, 40, 20),
+            ("the interval is between two stalls", 30, 50, 0),
+            ("the interval contains one stall", 40, 60, 5),
+            ("the interval contains all stalls", 0, 200, 30),
+            ("the interval is inside a stall", 100, 101, 30),
         ];
         for (name, from, to, want) in cases {
             assert_eq!(longest_ns(&stalls, from, to), want, "{name}");
@@ -196,12 +194,12 @@ mod tests {
         let at = |ms: u64| ms * 1_000_000;
         // Name, stall interval, time of a member's exit, current time (all in ms), expected result.
         let cases = [
-            ("nothing ever", (0, 0), 0, 10_000, true),
+            ("no stall and no exit", (0, 0), 0, 10_000, true),
             ("a stall just now", (9_000, 9_501), 0, 10_000, false),
             ("a stall long ago", (9_000, 9_500), 0, 10_000, true),
             ("an exit just now", (0, 0), 7_501, 10_000, false),
             ("an exit long ago", (0, 0), 7_500, 10_000, true),
-            ("both, the stall just now", (9_600, 9_700), 7_000, 10_000, false),
+            ("an old exit and a recent stall", (9_600, 9_700), 7_000, 10_000, false),
         ];
         for (name, (from, to), ended, now, want) in cases {
             assert_eq!(

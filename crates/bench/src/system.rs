@@ -1,4 +1,5 @@
-//! The interface between a round and the system under test, which is Quorate or etcd.
+//! The interface between a failover round (one injected fault) and the system under test, which is Quorate or
+//! etcd.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Formats the report of a failover benchmark.
+//! Formats the report of a failover benchmark. A gap is the client's write outage after a fault.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use crate::percentile::Percentiles;
 use crate::report::{Environment, FaultResult, RESTART, Report};
 use crate::stall_monitor::STALL_MS;
 
-const HEAD: [&str; 12] = [
+const HEADER: [&str; 12] = [
     "system",
     "fault",
     "rounds",
@@ -30,7 +30,7 @@ impl Report {
         let mut text = String::new();
         let rows: Vec<Vec<String>> = self.results.iter().map(row).collect();
         let _ = writeln!(text, "gap in ms, as the client saw it");
-        text += &aligned(&HEAD.map(str::to_owned), &rows);
+        text += &aligned(&HEADER.map(str::to_owned), &rows);
         self.stall_free(&mut text);
         self.phases(&mut text);
         let ratios = self.ratios();
@@ -66,7 +66,7 @@ impl Report {
             "\nexcluding rounds in which the machine stalled for {STALL_MS} ms"
         );
         text.push_str(&aligned(
-            &HEAD[..7].iter().map(|&head| head.to_owned()).collect::<Vec<_>>(),
+            &HEADER[..7].iter().map(|&head| head.to_owned()).collect::<Vec<_>>(),
             &rows,
         ));
     }
@@ -78,9 +78,9 @@ impl Report {
                 "\n{} {}: ms from the fault to each step",
                 result.system, result.fault
             );
-            let rows = result.phases_ms.iter().map(|(name, of)| {
+            let rows = result.phases_ms.iter().map(|(name, percentiles)| {
                 let mut row = vec![name.clone()];
-                row.extend(percentile_cells(Some(of)));
+                row.extend(percentile_cells(Some(percentiles)));
                 row
             });
             text.push_str(&aligned(
@@ -167,15 +167,15 @@ fn stall_free_row(result: &FaultResult) -> Vec<String> {
     row
 }
 
-fn percentile_cells(of: Option<&Percentiles>) -> [String; 4] {
-    match of {
-        Some(of) => [of.p50, of.p90, of.p99, of.max].map(|ms| format!("{ms:.1}")),
+fn percentile_cells(percentiles: Option<&Percentiles>) -> [String; 4] {
+    match percentiles {
+        Some(times) => [times.p50, times.p90, times.p99, times.max].map(|ms| format!("{ms:.1}")),
         None => std::array::from_fn(|_| "-".to_owned()),
     }
 }
 
 fn environment(environment: &Environment) -> String {
-    let known = |load: Option<f64>| load.map_or_else(|| "?".to_owned(), |load| format!("{load:.2}"));
+    let format_load = |load: Option<f64>| load.map_or_else(|| "?".to_owned(), |load| format!("{load:.2}"));
     format!(
         "{} members, profile {}, {} objects, {} MB of ballast; {} cores, load {} before and {} after, data on {}; commit {}",
         environment.replicas,
@@ -183,8 +183,8 @@ fn environment(environment: &Environment) -> String {
         environment.objects,
         environment.ballast_mb,
         environment.cores,
-        known(environment.load_before),
-        known(environment.load_after),
+        format_load(environment.load_before),
+        format_load(environment.load_after),
         environment.file_system.as_deref().unwrap_or("?"),
         environment.commit,
     )

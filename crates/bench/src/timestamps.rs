@@ -1,13 +1,12 @@
-//! The timestamps benchmark: the throughput of timestamps and ids, and the gap in timestamps when the leader
-//! dies.
+//! The timestamps benchmark: the throughput of timestamps and ids, and the outage (gap) when the leader dies.
 //!
 //! The callers run in this process, and the replicas are separate processes on the same machine. Only
 //! responses that arrive within the measured interval count. There are three measurements:
 //!
 //! - Many callers that share one client and allocate in batches.
 //! - Callers that allocate one value at a time, each with its own client and one request in flight.
-//! - The longest silences around a SIGKILL of the leader, for one caller that allocates timestamps and one
-//!   that writes.
+//! - The longest times without a response around a SIGKILL of the leader, for one caller that allocates
+//!   timestamps and one that writes.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -32,8 +31,7 @@ use crate::progress::Progress;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of callers that share one client and allocate in batches.
 const BATCHED_CALLERS: usize = 64;
-/// The number of values in each batch.
-const BATCH: u32 = 1_000;
+const BATCH_SIZE: u32 = 1_000;
 /// How long the callers run before the kill, and the minimum for which they run after it.
 const KILL_MARGIN: Duration = Duration::from_millis(300);
 
@@ -79,9 +77,9 @@ impl TimestampReport {
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = format!(
-            "{:>12} timestamps/s by {BATCHED_CALLERS} callers of one client, {BATCH} at a time\n\
+            "{:>12} timestamps/s by {BATCHED_CALLERS} callers of one client, {BATCH_SIZE} at a time\n\
              {:>12} requests/s for one timestamp over {streams} streams, one in flight on each\n\
-             {:>12} ids/s by {BATCHED_CALLERS} callers of one client, {BATCH} at a time\n\
+             {:>12} ids/s by {BATCHED_CALLERS} callers of one client, {BATCH_SIZE} at a time\n\
              {:>12} requests/s for one id from {streams} clients, one in flight from each\n",
             self.batched_per_s,
             self.requests_per_s,
@@ -152,10 +150,10 @@ async fn measure_timestamps(
     progress(format!("{} replicas are serving timestamps", options.replicas));
 
     let callers: Vec<Client> = (0..BATCHED_CALLERS).map(|_| client.clone()).collect();
-    let batched_per_s = rate(&callers, BATCH, options.time, take_timestamps).await?;
-    progress(format!("{batched_per_s} timestamps/s, {BATCH} at a time"));
-    let ids_per_s = rate(&callers, BATCH, options.time, take_ids).await?;
-    progress(format!("{ids_per_s} ids/s, {BATCH} at a time"));
+    let batched_per_s = rate(&callers, BATCH_SIZE, options.time, take_timestamps).await?;
+    progress(format!("{batched_per_s} timestamps/s, {BATCH_SIZE} at a time"));
+    let ids_per_s = rate(&callers, BATCH_SIZE, options.time, take_ids).await?;
+    progress(format!("{ids_per_s} ids/s, {BATCH_SIZE} at a time"));
 
     let streams: Vec<Client> = (0..options.streams)
         .map(|_| connect())
@@ -263,9 +261,9 @@ where
         });
     }
     // Warm up first, because caches and flow-control windows start cold.
-    let warm = timeout(time / 10, tasks.join_next()).await;
+    let warm_up_result = timeout(time / 10, tasks.join_next()).await;
     let (started, before) = (Instant::now(), taken.load(Ordering::Relaxed));
-    let failed = match warm {
+    let failed = match warm_up_result {
         Err(_) => timeout(time, tasks.join_next()).await,
         failed => failed,
     };
@@ -294,8 +292,8 @@ async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Du
         Ok(())
     };
     let (timestamp, write, ()) = tokio::try_join!(
-        longest_silence(&killed, || take_timestamps(client.clone(), 1)),
-        longest_silence(&killed, || write(client.clone())),
+        longest_gap(&killed, || take_timestamps(client.clone(), 1)),
+        longest_gap(&killed, || write(client.clone())),
         killing,
     )?;
     leader.exited().await;
@@ -306,7 +304,7 @@ async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Du
 
 /// Repeats `call`, and returns the longest time between two responses of which the later arrived after the
 /// kill.
-async fn longest_silence<T>(killed: &OnceLock<Instant>, call: impl Fn() -> T) -> Result<Duration, BenchError>
+async fn longest_gap<T>(killed: &OnceLock<Instant>, call: impl Fn() -> T) -> Result<Duration, BenchError>
 where
     T: Future<Output = Result<(), quorate_client::Error>>,
 {

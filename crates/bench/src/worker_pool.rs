@@ -52,7 +52,6 @@ pub(crate) struct WorkerSpec<'a> {
     /// Connections to each replica, shared by the workers.
     pub(crate) connections: usize,
     pub(crate) ttl: Duration,
-    /// Additional command-line arguments.
     pub(crate) arguments: &'a [&'a str],
 }
 
@@ -61,7 +60,7 @@ pub(crate) struct WorkerSpec<'a> {
 pub(crate) struct Status {
     /// For each worker whose session is confirmed now, the time of the latest confirmation.
     pub(crate) ready_ns: BTreeMap<String, u64>,
-    /// The number of workers whose session was closed or fenced.
+    /// The number of workers whose session was closed, or fenced (ended by the cluster).
     pub(crate) closed: usize,
     /// The number of processes that exited without being killed by the pool.
     exited: usize,
@@ -85,7 +84,6 @@ impl SharedStatus {
 }
 
 impl WorkerPool {
-    /// Creates an empty pool whose workers will connect to `seeds`.
     pub(crate) fn new(program: PathBuf, seeds: &[String]) -> Self {
         Self {
             program,
@@ -208,6 +206,7 @@ async fn read_events(lines: ChildStdout, shared: Arc<SharedStatus>) {
         let worker = line["worker"].as_str().unwrap_or_default();
         shared.update(|status| match line["event"].as_str() {
             Some("ready") => drop(status.ready_ns.insert(worker.to_owned(), at_ns)),
+            // The session is disconnected, but not known to have expired.
             Some("in jeopardy") => drop(status.ready_ns.remove(worker)),
             Some("fenced" | "closed") => status.closed += 1,
             _ => {}
@@ -240,11 +239,11 @@ mod tests {
     #[test]
     fn process_count_respects_worker_and_file_limits() {
         let cases = [
-            ("a few", 10, 1, 1_024, 1),
-            ("many on few connections", 100_000, 1_000, 20_000, 4),
+            ("a few workers", 10, 1, 1_024, 1),
+            ("many workers on few connections", 100_000, 1_000, 20_000, 4),
             ("many connections", 10_000, 10_000, 20_000, 2),
-            ("few open files", 1_000, 1_000, 1_024, 5),
-            ("no open files", 2, 2, 0, 2),
+            ("a low limit on open files", 1_000, 1_000, 1_024, 5),
+            ("a limit of zero open files", 2, 2, 0, 2),
         ];
         for (name, count, connections, open_files, want) in cases {
             let spec = WorkerSpec {

@@ -45,14 +45,11 @@ pub fn seal(message: &impl Message) -> Bytes {
 }
 
 /// Decodes the message in an envelope.
-///
-/// # Errors
-/// [`OpenError`] says whether the envelope is empty, of another format, or damaged.
 pub fn open<M: Message + Default>(bytes: &[u8]) -> Result<M, OpenError> {
     M::decode(body(bytes)?).map_err(OpenError::Message)
 }
 
-/// What follows the version byte.
+/// Checks the format byte, and returns the bytes after it.
 pub(crate) fn body(bytes: &[u8]) -> Result<&[u8], OpenError> {
     match bytes.split_first() {
         None => Err(OpenError::Empty),
@@ -86,7 +83,7 @@ mod tests {
             (&[1, 0xff], "a stored message is truncated or damaged"),
         ];
         for (bytes, want) in cases {
-            let error = open::<v1::IdRow>(bytes).expect_err("no envelope");
+            let error = open::<v1::IdRow>(bytes).expect_err("the envelope is malformed");
             assert_eq!(error.to_string(), *want, "{bytes:?}");
         }
     }

@@ -41,7 +41,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// These members, all of them voters, in one set.
+    /// Creates a membership in which all `members` are voters.
     pub fn of_voters(members: impl IntoIterator<Item = Member>) -> Self {
         let members: Vec<_> = members.into_iter().collect();
         Self {
@@ -56,13 +56,10 @@ pub trait Small: Sized {
     /// Encodes the value in an envelope.
     ///
     /// # Panics
-    /// When it is longer than [`SMALL_BYTES_MAX`], which no membership of replicas reaches.
+    /// If the encoding is longer than [`SMALL_BYTES_MAX`]. No real membership is that large.
     fn seal(&self) -> Bytes;
 
     /// Decodes the value in an envelope.
-    ///
-    /// # Errors
-    /// [`OpenError`] says what is wrong with the bytes.
     fn open(bytes: &[u8]) -> Result<Self, OpenError>;
 }
 

@@ -71,11 +71,11 @@ impl Connection {
     pub fn host(&self) -> u64 {
         match self.0.remote.map(|remote| remote.ip().to_canonical()) {
             None => 0,
-            // Above all IPv4 addresses, so that 0.0.0.0 is not 0 either.
+            // Set bit 32, so that 0.0.0.0 differs from an unknown host.
             Some(IpAddr::V4(address)) => 1 << 32 | u64::from(address.to_bits()),
             Some(IpAddr::V6(address)) => {
                 let bits = address.to_bits();
-                #[allow(clippy::cast_possible_truncation, reason = "both halves are taken")]
+                #[allow(clippy::cast_possible_truncation, reason = "both halves are used")]
                 let (network, interface) = ((bits >> 64) as u64, bits as u64);
                 (network.rotate_left(1) ^ interface) | 1 << 63
             }
@@ -180,8 +180,8 @@ mod tests {
 
     fn record_ends(connection: &Connection) -> Arc<Mutex<Vec<Ended>>> {
         let observed = Arc::new(Mutex::new(Vec::new()));
-        let note = Arc::clone(&observed);
-        connection.when_ended(move |ended| note.lock().expect("unpoisoned").push(ended));
+        let recorder = Arc::clone(&observed);
+        connection.when_ended(move |ended| recorder.lock().expect("unpoisoned").push(ended));
         observed
     }
 

@@ -94,35 +94,35 @@ mod tests {
     #[tokio::test]
     async fn a_tls_alert_becomes_an_error_and_other_data_passes_through() {
         let cases: &[(&str, &[&[u8]], Option<&[u8]>)] = &[
-            ("nothing", &[], Some(b"")),
+            ("no data", &[], Some(b"")),
             (
-                "settings",
+                "an HTTP/2 SETTINGS frame",
                 &[&[0, 0, 18, 4, 0, 0, 0, 0, 0]],
                 Some(&[0, 0, 18, 4, 0, 0, 0, 0, 0]),
             ),
             ("an alert", &[&[0x15, 3, 3, 0, 2, 2, 10]], None),
             ("an alert in pieces", &[&[0x15], &[3, 3, 0, 2, 2, 10]], None),
             (
-                "its first byte later on",
+                "the alert byte after other data",
                 &[b"\0", &[0x15, 3]],
                 Some(&[0, 0x15, 3]),
             ),
         ];
         for (case, chunks, want) in cases {
-            let (near, mut far) = duplex(64);
+            let (client, mut server) = duplex(64);
             let last_error = LastReadError::default();
-            let mut near = Diagnosed::new(Stream::new(near), last_error.clone());
+            let mut client = Diagnosed::new(Stream::new(client), last_error.clone());
             let reading = async {
                 let mut all = Vec::new();
-                near.read_to_end(&mut all).await.map(|_| all)
+                client.read_to_end(&mut all).await.map(|_| all)
             };
             let writing = async {
                 for chunk in *chunks {
                     // The reader may have given up.
-                    let _ = far.write_all(chunk).await;
+                    let _ = server.write_all(chunk).await;
                     tokio::task::yield_now().await;
                 }
-                drop(far);
+                drop(server);
             };
             let (read, ()) = tokio::join!(reading, writing);
             assert_eq!(read.ok().as_deref(), *want, "{case}");

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seeded_thread_repeats_itself_and_others_do_not() {
+    fn random_numbers_repeat_only_with_the_same_seed() {
         let run = |value| {
             std::thread::spawn(move || {
                 seed(value);

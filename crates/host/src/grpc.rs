@@ -34,8 +34,8 @@ pub fn channel_endpoint(
         .keep_alive_while_idle(true))
 }
 
-/// Connects a channel through `network`. The channel reconnects after each connection loss. Fails when there
-/// is no connection now.
+/// Connects a channel through `network`. The channel reconnects after each connection loss. Fails if the
+/// first connection attempt fails.
 pub async fn connect(
     endpoint: &Endpoint,
     network: Arc<dyn Network>,

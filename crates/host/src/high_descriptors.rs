@@ -7,7 +7,7 @@
 //!
 //! This module moves those connections to descriptors above all others. Listeners get higher ones still, so
 //! that a peer that sees a connection break and redials is refused. If no high descriptor is free, a socket
-//! keeps its own, which only delays detection.
+//! keeps its original descriptor, which only delays detection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,10 +31,10 @@ const CONNECTION_DESCRIPTORS: u32 = 512;
 pub(crate) struct HighDescriptorTcp;
 
 /// A listener that also moves its accepted connections to high descriptors.
-struct Raised(TcpListener);
+struct HighDescriptorListener(TcpListener);
 
 /// The first of the last `count` descriptors.
-fn first(count: u32) -> u32 {
+fn first_high_fd(count: u32) -> u32 {
     let limit = getrlimit(Resource::Nofile).current;
     let end = limit.map_or(DESCRIPTOR_END, |limit| {
         u32::try_from(limit).map_or(DESCRIPTOR_END, |limit| limit.min(DESCRIPTOR_END))
@@ -43,18 +43,18 @@ fn first(count: u32) -> u32 {
 }
 
 /// Moves a socket to one of the last `count` descriptors, if possible.
-fn raised(socket: OwnedFd, count: u32) -> OwnedFd {
-    let first = i32::try_from(first(count)).unwrap_or(i32::MAX);
+fn move_to_high_fd(socket: OwnedFd, count: u32) -> OwnedFd {
+    let first = i32::try_from(first_high_fd(count)).unwrap_or(i32::MAX);
     fcntl_dupfd_cloexec(&socket, first).unwrap_or(socket)
 }
 
 fn connection(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
-    let raised = raised(
+    let socket = move_to_high_fd(
         stream.into_std()?.into(),
         LISTENER_DESCRIPTORS + CONNECTION_DESCRIPTORS,
     );
-    TcpStream::from_std(raised.into())
+    TcpStream::from_std(socket.into())
 }
 
 impl Network for HighDescriptorTcp {
@@ -69,13 +69,13 @@ impl Network for HighDescriptorTcp {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?.into_std()?;
-            let raised = raised(listener.into(), LISTENER_DESCRIPTORS);
-            Ok(Listener::new(Raised(TcpListener::from_std(raised.into())?)))
+            let socket = move_to_high_fd(listener.into(), LISTENER_DESCRIPTORS);
+            Ok(Listener::new(HighDescriptorListener(TcpListener::from_std(socket.into())?)))
         })
     }
 }
 
-impl Listen for Raised {
+impl Listen for HighDescriptorListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             let (stream, remote) = self.0.accept().await?;
@@ -98,15 +98,15 @@ mod tests {
     async fn connections_get_high_descriptors_and_listeners_higher_ones() {
         let bound = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = bound.local_addr().expect("an address");
-        let listener = raised(bound.into_std().expect("a socket").into(), LISTENER_DESCRIPTORS);
+        let listener = move_to_high_fd(bound.into_std().expect("a socket").into(), LISTENER_DESCRIPTORS);
         let dialled = TcpStream::connect(address)
             .await
             .expect("the same socket listens");
         let before = dialled.as_raw_fd();
-        let dialled = connection(dialled).expect("raised");
-        assert!(before < dialled.as_raw_fd(), "it had {before}");
+        let dialled = connection(dialled).expect("the descriptor is moved");
+        assert!(before < dialled.as_raw_fd(), "the original descriptor was {before}");
         assert!(dialled.as_raw_fd() < listener.as_raw_fd());
         let other = TcpStream::connect(address).await.expect("dialled");
-        assert!(other.as_raw_fd() < dialled.as_raw_fd(), "others are below");
+        assert!(other.as_raw_fd() < dialled.as_raw_fd(), "ordinary sockets get lower descriptors");
     }
 }

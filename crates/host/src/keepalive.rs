@@ -15,13 +15,13 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::socket::{Counters, Socket};
 
-/// As good as never, and too small to overflow the clock.
+/// A timeout that in practice never fires, but is small enough not to overflow the clock.
 pub const NO_PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// Pings and periodic status messages stay below this rate.
 const BYTES_PER_SECOND_MIN: f64 = 1_024.0;
 
-/// A connection that fails with [`io::ErrorKind::TimedOut`] once a ping is due and nothing moves for the ping
-/// timeout.
+/// A connection that fails with [`io::ErrorKind::TimedOut`] once a ping is due and no data is transferred for
+/// the ping timeout.
 pub struct Monitored<S> {
     stream: S,
     socket: Socket,
@@ -110,7 +110,7 @@ impl<S> Monitored<S> {
             self.state = State::TimedOut;
             return;
         }
-        // No longer than `ping_after`, so that the timer is also in time for the next ping.
+        // Limit the step to `ping_after`, so that the timer also fires in time for the next ping.
         let step = (ping_timeout - waited).min(self.ping_after);
         let waited = waited + step;
         self.state = State::Pinged { waited, counters };
@@ -177,10 +177,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
 pub struct Traffic(Arc<AtomicU64>);
 
 impl Traffic {
-    /// Waits for a message on the channel. Returns `None` after a `period` in which the channel carried next
-    /// to nothing.
+    /// Waits for a message on the channel. Returns `None` after a `period` in which the channel's traffic did
+    /// not exceed `BYTES_PER_SECOND_MIN`.
     pub async fn unless_stalled<T>(&self, period: Duration, message: impl Future<Output = T>) -> Option<T> {
-        // In steps, so that a pause of this process uses up only one of them.
+        // Wait in several steps, so that a pause of this process uses up only one step.
         const STEPS: u32 = 2;
         let mut message = pin!(message);
         loop {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_is_awaited_while_data_flows_but_not_for_pings() {
+    async fn data_extends_the_wait_for_a_message_but_ping_traffic_does_not() {
         for (bytes_per_second, want) in [(8_000, Some(())), (100, None)] {
             let traffic = Traffic::default();
             let message = async {

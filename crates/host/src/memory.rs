@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Component, Path};
 
-/// Where Linux mounts control groups.
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
 /// The bytes of memory that the process may use: the limit of its container or service, or else the machine's
@@ -39,7 +38,7 @@ fn limit(root: &Path, groups: &str) -> Option<u64> {
             _ => (root.join("memory"), "memory.limit_in_bytes"),
         };
         let has_memory_controller =
-            controllers.is_empty() || controllers.split(',').any(|one| one == "memory");
+            controllers.is_empty() || controllers.split(',').any(|name| name == "memory");
         // In a container the path may be the host's, of which only the root is visible.
         let path = Path::new(path).strip_prefix("/").unwrap_or(Path::new(""));
         let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
@@ -78,18 +77,18 @@ mod tests {
         write("memory/docker/memory.limit_in_bytes", "700\n");
         let cases = [
             ("a service", "0::/system.slice/quorate.service\n", Some(3_000)),
-            ("without a limit", "0::/system.slice\n", None),
-            ("within another", "0::/pods/one\n", Some(2_000)),
-            ("not visible here", "0::/kubepods/pod7/c1\n", None),
-            ("no number", "0::/odd\n", None),
+            ("a cgroup without a limit", "0::/system.slice\n", None),
+            ("the parent has a lower limit", "0::/pods/one\n", Some(2_000)),
+            ("a cgroup that is not mounted", "0::/kubepods/pod7/c1\n", None),
+            ("an invalid limit", "0::/odd\n", None),
             (
-                "version 1",
+                "cgroup v1",
                 "4:cpu,cpuacct:/pods\n9:memory:/docker/c1\n",
                 Some(700),
             ),
             ("a path outside the root", "0::/../pods\n", None),
-            ("nothing", "", None),
-            ("no groups", "\n:\n::\nabc", None),
+            ("an empty cgroup list", "", None),
+            ("a malformed cgroup list", "\n:\n::\nabc", None),
         ];
         for (name, groups, want) in cases {
             assert_eq!(limit(&root, groups), want, "{name}");

@@ -46,7 +46,7 @@ pub trait Network: Send + Sync + 'static {
         Box::pin(async move { self.dial(&address.to_string()).await.map(drop) })
     }
 
-    /// Listens on `host:port`; port 0 takes a free one.
+    /// Listens on `host:port`; port 0 selects a free port.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
 
     /// A variant of this network for the connections from which peers learn that this process is alive. When
@@ -127,7 +127,7 @@ impl Stream {
         }
     }
 
-    /// Records where the TLS handshake of an accepted connection puts the client's name.
+    /// Attaches the cell in which the TLS handshake will store the common name of the client's certificate.
     #[must_use]
     pub fn with_certificate_name(mut self, name: CertificateName) -> Self {
         self.certificate_name = Some(name);

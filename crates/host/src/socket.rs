@@ -29,7 +29,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Whether the peer has sent something since `earlier`, or has taken part of a backlog. Other
+    /// Whether the peer has sent something since `earlier`, or has acknowledged part of a backlog. Other
     /// acknowledgements do not count, because the host of a frozen process sends them too.
     pub(crate) fn show_progress_since(self, earlier: Self) -> bool {
         self.received > earlier.received || (earlier.has_backlog && self.acknowledged > earlier.acknowledged)
@@ -41,7 +41,7 @@ impl Socket {
         Self(Arc::downgrade(descriptor))
     }
 
-    /// All zero if they are unknown.
+    /// Reads the socket's counters. They are all zero if they cannot be read.
     pub(crate) fn counters(&self) -> Counters {
         let counters = self.0.upgrade().and_then(|descriptor| read_counters(*descriptor));
         counters.unwrap_or_default()
@@ -95,7 +95,7 @@ mod tests {
         for (name, earlier, later, want) in [
             ("a slow link", counters(5, 5, true), counters(5, 9, true), true),
             (
-                "its last bytes",
+                "the last bytes of a backlog are acknowledged",
                 counters(5, 5, true),
                 counters(5, 9, false),
                 true,

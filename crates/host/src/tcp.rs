@@ -40,8 +40,8 @@ impl Network for Tcp {
 /// HTTP/1 has no pings, so only TCP keepalive ends the idle watch of a client whose host is gone.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
 
-/// A client that stops reading would otherwise hold a large response, and its share of the memory budget, for
-/// ever.
+/// How long sent data may stay unread. Without this limit, a client that stops reading would hold a large
+/// response, and its share of the memory budget, for ever.
 #[cfg(target_os = "linux")]
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 
@@ -71,7 +71,7 @@ mod tests {
     #[tokio::test]
     async fn bytes_go_both_ways_and_a_closed_listener_refuses_connections() {
         assert_round_trip(&Tcp).await;
-        assert_round_trip(&*Tcp.first_to_end().expect("it has one")).await;
+        assert_round_trip(&*Tcp.first_to_end().expect("a variant whose sockets close first")).await;
     }
 
     #[tokio::test]
@@ -91,9 +91,9 @@ mod tests {
         let (dialed, accepted) = tokio::join!(tcp.dial(&address), listener.accept());
         let (mut dialed, mut accepted) = (dialed.expect("dialed"), accepted.expect("accepted"));
         dialed.write_all(b"ping").await.expect("written");
-        let mut four = [0; 4];
-        accepted.read_exact(&mut four).await.expect("read");
-        assert_eq!(&four, b"ping");
+        let mut received = [0; 4];
+        accepted.read_exact(&mut received).await.expect("read");
+        assert_eq!(&received, b"ping");
 
         drop(listener);
         let refused = tcp.dial(&address).await.map(|_| ()).expect_err("nothing listens");

@@ -41,18 +41,18 @@ struct Meta {
 
 impl Meta {
     fn parse(page: &[u8; META_BYTES]) -> Option<Self> {
-        let word = |at| field(page, at).map(u32::from_le_bytes);
-        let long = |at| field(page, at).map(u64::from_le_bytes);
-        let page_bytes = word(24)?;
+        let read_u32 = |at| field(page, at).map(u32::from_le_bytes);
+        let read_u64 = |at| field(page, at).map(u64::from_le_bytes);
+        let page_bytes = read_u32(24)?;
         let is_valid = has_magic(page)
-            && word(20)? == VERSION
+            && read_u32(20)? == VERSION
             && (512..=1 << 20).contains(&page_bytes)
-            && long(72)? == fnv1a(&page[PAGE_HEADER_BYTES..72]);
+            && read_u64(72)? == fnv1a(&page[PAGE_HEADER_BYTES..72]);
         is_valid.then_some(Self {
             page_bytes: page_bytes.into(),
-            root: long(32)?,
-            pages: long(56)?,
-            transaction: long(64)?,
+            root: read_u64(32)?,
+            pages: read_u64(56)?,
+            transaction: read_u64(64)?,
         })
     }
 }
@@ -83,7 +83,6 @@ impl Bucket {
 enum Node<'a> {
     /// The child pages.
     Branch(Vec<u64>),
-    /// Keys and values.
     Leaf(Vec<(&'a [u8], &'a [u8])>),
 }
 
@@ -97,13 +96,13 @@ impl<'a> Node<'a> {
                 children.collect::<Option<_>>().map(Self::Branch)
             }
             LEAF_PAGE => {
-                let word = |at| usize::try_from(u32::from_le_bytes(field(page, at)?)).ok();
+                let read_u32 = |at| usize::try_from(u32::from_le_bytes(field(page, at)?)).ok();
                 let mut end = PAGE_HEADER_BYTES + count * ELEMENT_BYTES;
                 let entries = elements.map(|at| {
                     // bbolt writes the keys and values back to back, after the elements.
-                    let start = at.checked_add(word(at + 4)?).filter(|start| *start == end)?;
-                    let middle = start.checked_add(word(at + 8)?)?;
-                    end = middle.checked_add(word(at + 12)?)?;
+                    let start = at.checked_add(read_u32(at + 4)?).filter(|start| *start == end)?;
+                    let middle = start.checked_add(read_u32(at + 8)?)?;
+                    end = middle.checked_add(read_u32(at + 12)?)?;
                     Some((page.get(start..middle)?, page.get(middle..end)?))
                 });
                 entries.collect::<Option<_>>().map(Self::Leaf)
@@ -113,7 +112,6 @@ impl<'a> Node<'a> {
     }
 }
 
-/// An open bbolt file.
 pub(crate) struct Bolt<R> {
     file: R,
     meta: Meta,
@@ -126,12 +124,12 @@ impl<R: Read + Seek> Bolt<R> {
     /// bbolt falls back to the older meta page if the newer one is invalid. That would lose a transaction without notice,
     /// so both must be valid here.
     pub(crate) fn open(mut file: R, bytes: u64) -> Result<Self, ImportError> {
-        let needs = |expected: u64| match bytes < expected {
+        let require_size = |expected: u64| match bytes < expected {
             true => Err(ImportError::Truncated { bytes, expected }),
             false => Ok(()),
         };
         let mut read_meta = |at: u64| -> Result<Meta, ImportError> {
-            needs(at + META_BYTES as u64)?;
+            require_size(at + META_BYTES as u64)?;
             let mut page = [0; META_BYTES];
             file.seek(SeekFrom::Start(at))?;
             file.read_exact(&mut page)?;
@@ -143,7 +141,7 @@ impl<R: Read + Seek> Bolt<R> {
             true => second,
             false => first,
         };
-        needs(meta.pages.saturating_mul(meta.page_bytes))?;
+        require_size(meta.pages.saturating_mul(meta.page_bytes))?;
         Ok(Self {
             file,
             meta,

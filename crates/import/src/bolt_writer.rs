@@ -7,7 +7,7 @@ use crate::bolt::{BRANCH_PAGE, ELEMENT_BYTES, LEAF_PAGE, MAGIC, PAGE_HEADER_BYTE
 const PAGE_BYTES: usize = 4_096;
 const META_PAGE: u16 = 4;
 const FREELIST_PAGE: u16 = 16;
-/// It follows the two meta pages.
+/// The id of the free list's page, which follows the two meta pages.
 const FREELIST_ID: u64 = 2;
 /// The flag of a leaf element whose value is a bucket.
 const BUCKET_ELEMENT: u32 = 1;
@@ -17,7 +17,6 @@ pub(crate) type Entry = (Vec<u8>, Vec<u8>);
 /// The first key below a page, and the page's id.
 type Child = (Vec<u8>, u64);
 
-/// A bbolt file that is being written.
 pub(crate) struct BoltWriter<W: Write> {
     file: BufWriter<W>,
     next_page: u64,
@@ -26,7 +25,7 @@ pub(crate) struct BoltWriter<W: Write> {
 }
 
 impl<W: Write + Seek> BoltWriter<W> {
-    /// `file` must be empty. It is no valid database until [`Self::finish`].
+    /// `file` must be empty. It is not a valid database until [`Self::finish`].
     pub(crate) fn new(file: W) -> io::Result<Self> {
         let mut writer = Self {
             file: BufWriter::with_capacity(64 * PAGE_BYTES, file),
@@ -38,7 +37,6 @@ impl<W: Write + Seek> BoltWriter<W> {
         Ok(writer)
     }
 
-    /// Writes a top-level bucket.
     pub(crate) fn bucket(&mut self, name: &str, entries: impl IntoIterator<Item = Entry>) -> io::Result<()> {
         let root = self.tree(entries, 0)?;
         let header = [root, 0].map(u64::to_le_bytes).concat();
@@ -90,7 +88,8 @@ impl<W: Write + Seek> BoltWriter<W> {
         Ok(level[0].1)
     }
 
-    /// Writes the branch pages above `children`. Each gets at least two, or bbolt panics when it rebalances.
+    /// Writes the branch pages above `children`. Each page gets at least two children, or bbolt panics when
+    /// it rebalances.
     fn parents(&mut self, mut children: &[Child]) -> io::Result<Vec<Child>> {
         let key_bytes_max = children.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
         let per_page = ((PAGE_BYTES - PAGE_HEADER_BYTES) / (ELEMENT_BYTES + key_bytes_max)).max(3);
@@ -110,7 +109,7 @@ impl<W: Write + Seek> BoltWriter<W> {
     fn leaf(&mut self, entries: &[Entry], flags: u32) -> io::Result<Child> {
         let (mut elements, mut data) = (Vec::new(), Vec::new());
         for (index, (key, value)) in entries.iter().enumerate() {
-            // Relative to the element itself.
+            // The key's offset is relative to the element itself.
             let offset = (entries.len() - index) * ELEMENT_BYTES + data.len();
             for word in [flags, narrow(offset)?, narrow(key.len())?, narrow(value.len())?] {
                 elements.extend(word.to_le_bytes());

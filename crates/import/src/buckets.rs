@@ -1,4 +1,4 @@
-//! Builds a state from etcd's buckets.
+//! Builds Quorate's state (an `Image`) from the bbolt buckets of an etcd database.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
@@ -69,8 +69,9 @@ pub(crate) fn read<R: Read + Seek>(
     // A compaction that was only scheduled may have removed some revisions already.
     let compacted = scheduled.max(finished);
     let mut import = KvImport::new(compacted);
-    // Older releases of etcd 3.4 and 3.5 drop the deletions of the compacted revision, and the file does not name its
-    // patch release. A deletion that has survived the compaction shows that all of them have.
+    // Older releases of etcd 3.4 and 3.5 drop the deletions of the compacted revision, and the file does not
+    // name its patch release. If one deletion survived the compaction, all did. Declaring that lets a watch
+    // start at the compacted revision.
     if summary.storage_version.is_some() {
         import.has_all_compacted_changes();
     }

@@ -1,4 +1,4 @@
-//! Writes a state as a snapshot of etcd 3.5.
+//! Writes Quorate's state (an `Image`) as a snapshot of etcd 3.5.
 
 use std::io::{self, Read, Seek, Write};
 
@@ -26,9 +26,6 @@ pub struct Exported {
 
 /// Writes the keys, history, leases, users and roles of `image` to the empty `file`, followed by the checksum that
 /// `etcdutl snapshot restore` expects. `progress` is called with the number of key revisions written so far.
-///
-/// # Errors
-/// Those of `file`.
 pub fn export(
     image: &Image,
     mut file: impl Read + Write + Seek,
@@ -75,7 +72,8 @@ pub fn export(
 
 /// Every version that etcd would have after the same compaction, in the order of revisions.
 fn versions(image: &Image) -> io::Result<impl Iterator<Item = Entry>> {
-    // With the changes of the compacted revision itself if they are known, because a watch may start there.
+    // The history floor is the oldest revision whose changes are known. Include the compacted revision's
+    // changes if possible, because a watch may start there.
     let from = image.kv_history_floor().max(image.kv_compacted());
     let mut older = rows_at_compaction(image)?;
     older.retain(|found| found.row.mod_revision < from);
@@ -108,7 +106,7 @@ fn rows_at_compaction(image: &Image) -> io::Result<Vec<KeyRow>> {
     Ok(image.kv_range(&all).map_err(io::Error::other)?.rows)
 }
 
-/// A put, or a deletion if there is no row.
+/// Encodes one record of etcd's `key` bucket: a put, or a deletion if `row` is `None`.
 fn version(revision: Revision, index: u64, key: &[u8], row: Option<&Row>) -> Entry {
     let mut position = position(revision, index);
     let mut record = KeyValue {
@@ -132,7 +130,7 @@ fn position(revision: Revision, index: u64) -> Vec<u8> {
     [&revision.0.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
 }
 
-/// A restore replaces the Raft index and term.
+/// The `meta` bucket. The Raft index and term are placeholders, which etcd's restore replaces.
 fn meta(compacted: Revision) -> Vec<Entry> {
     let mut entries: Vec<Entry> =
         Vec::from(["consistent_index", "term"].map(|key| (key.into(), 1_u64.to_be_bytes().into())));
@@ -156,7 +154,7 @@ fn bcrypt_hash(user: &KvUser) -> Option<&Bytes> {
     (password.kind == KvPasswordKind::Bcrypt).then_some(&password.hash)
 }
 
-/// In etcd, no password matches an empty hash.
+/// Encodes a user. A password that is not bcrypt becomes an empty hash, which matches nothing in etcd.
 fn user(name: &str, user: &KvUser) -> Entry {
     let record = User {
         name: name.to_owned(),

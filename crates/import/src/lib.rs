@@ -36,7 +36,7 @@ pub enum Checksum {
     Skip,
 }
 
-/// How far an import is.
+/// The progress of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
     /// Computing the checksum.
@@ -75,9 +75,6 @@ pub fn is_etcd_file(path: &Path) -> bool {
 }
 
 /// Reads and checks a whole file. Blocks the calling thread, and needs as much memory as the state.
-///
-/// # Errors
-/// [`ImportError`] if the file is unreadable, truncated, damaged or in use.
 pub fn read_file(
     path: &Path,
     checksum: Checksum,
@@ -92,16 +89,13 @@ pub fn read_file(
 }
 
 /// Like [`read_file`], from any source.
-///
-/// # Errors
-/// [`ImportError`] if the source is unreadable, truncated or damaged.
 pub fn read(
     mut file: impl Read + Seek,
     checksum: Checksum,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<EtcdSnapshot, ImportError> {
     let bytes = file.seek(SeekFrom::End(0))?;
-    // First, so that a truncated file is reported as such and not as one without a checksum.
+    // Check the header first, so that a truncated file is not reported as lacking a checksum.
     Bolt::open(&mut file, bytes)?;
     let has_checksum = bytes % SECTOR_BYTES == CHECKSUM_BYTES;
     if checksum == Checksum::Verify && !has_checksum {

@@ -18,7 +18,8 @@ pub(crate) fn counter(bytes: &[u8]) -> Result<u64, ImportError> {
         .ok_or_else(|| damaged("a revision is invalid"))
 }
 
-/// A revision, an underscore and the index within the revision. Returns the revision and whether a `t` marks a deletion.
+/// Parses a revision, an underscore and the index within the revision. Returns the revision and whether a `t`
+/// marks a deletion.
 pub(crate) fn revision(bytes: &[u8]) -> Result<(Revision, bool), ImportError> {
     match (bytes.get(8), bytes.get(17..)) {
         (Some(b'_'), Some(mark @ ([] | [b't']))) => Ok((Revision(counter(&bytes[..8])?), !mark.is_empty())),
@@ -26,7 +27,7 @@ pub(crate) fn revision(bytes: &[u8]) -> Result<(Revision, bool), ImportError> {
     }
 }
 
-/// A key and its new row, or `None` for a deletion.
+/// Decodes a key and its new value with metadata, which is `None` for a deletion.
 pub(crate) fn change(
     revision: Revision,
     is_deletion: bool,
@@ -64,7 +65,7 @@ pub(crate) fn user(key: &[u8], record: &[u8]) -> Result<(String, KvUser), Import
     let stored = stored.filter(|user| user.name.as_bytes() == key);
     let mut stored = stored.ok_or_else(|| damaged("a user is invalid"))?;
     let no_password = stored.options.is_some_and(|options| options.no_password);
-    // etcd stores any bytes as a hash. If they are not one, no password matches, there as here.
+    // etcd stores any bytes as a hash. If they are not a valid hash, no password matches, as in etcd.
     let password = KvPassword::bcrypt(&stored.password).filter(|_| !no_password);
     let cost = password.as_ref().map_or(0, |password| password.rounds);
     if cost > KV_BCRYPT_COST_MAX {

@@ -1,4 +1,4 @@
-//! Imports of real snapshots, whole and damaged. `snapshots/record` wrote them.
+//! Tests of importing real etcd snapshots, intact and damaged. The script `snapshots/record` made them.
 
 #![allow(clippy::unwrap_used)]
 
@@ -26,7 +26,7 @@ fn image(file: &[u8]) -> Image {
     import(file, Checksum::Verify).unwrap().image
 }
 
-/// What a replica starts with.
+/// Restores a state machine from a snapshot of `image`, as a starting replica does.
 fn restarted(image: &Image) -> Machine {
     image.audit().unwrap();
     let machine = Machine::restore(image.snapshot_records().map(Ok::<_, Infallible>)).unwrap();
@@ -110,7 +110,8 @@ fn keys_and_history_carry_over() {
 fn the_compacted_revision_can_be_watched_only_if_the_file_shows_its_deletions() {
     // Revision 6 has a put. The etcd that compacted it may have dropped a deletion beside it.
     let image = restarted(&image(ETCD_3_5)).image();
-    assert_eq!(image.kv_history_floor(), Revision(7));
+    let oldest_watchable = image.kv_history_floor();
+    assert_eq!(oldest_watchable, Revision(7));
 
     let compacted_at = |revision: u64| [&b"CompactRev"[..], &revision.to_be_bytes()].concat();
     let file = patched(ETCD_3_5, &compacted_at(6), &compacted_at(11));
@@ -143,7 +144,7 @@ fn leases_users_and_roles_carry_over() {
         assert!(certified.no_password && certified.password.is_none());
         let permissions = auth.role("reader").unwrap().iter();
         let permissions: Vec<_> = permissions
-            .map(|one| (one.access, &one.key[..], &one.range_end[..]))
+            .map(|grant| (grant.access, &grant.key[..], &grant.range_end[..]))
             .collect();
         let want: [(_, &[u8], &[u8]); 2] = [
             (KvAccess::ReadWrite, b"edited", b""),
@@ -173,7 +174,7 @@ fn the_token_secret_is_not_in_the_file_and_is_set_once() {
 }
 
 #[test]
-fn a_bump_compacts_everything_and_keeps_the_rest() {
+fn a_revision_bump_compacts_all_history_and_keeps_keys_leases_and_users() {
     let before = image(ETCD_3_5);
     assert!(before.clone().with_bumped_revisions(u64::MAX).is_none());
     assert!(
@@ -194,7 +195,7 @@ fn a_bump_compacts_everything_and_keeps_the_rest() {
 }
 
 #[test]
-fn a_file_without_a_checksum_needs_the_flag() {
+fn a_file_without_a_checksum_imports_only_if_the_check_is_skipped() {
     let database = &ETCD_3_5[..ETCD_3_5.len() - 32];
     assert!(matches!(
         import(database, Checksum::Verify),
@@ -226,7 +227,7 @@ fn a_key_whose_lease_is_missing_is_kept() {
 }
 
 #[test]
-fn what_would_open_or_lock_the_cluster_is_rejected() {
+fn auth_data_that_would_disable_auth_or_lock_users_out_is_rejected() {
     for (from, to, want) in [
         ("$2a$04$", "$2a$15$", "\"alice\" has bcrypt cost 15"),
         ("authUsers", "authUsert", "no bucket `authUsers`"),
@@ -271,7 +272,7 @@ fn a_changed_byte_is_rejected_or_gives_a_usable_state() {
             }
         }
     }
-    assert!(rejected > 100 && accepted > 100, "{rejected} and {accepted}");
+    assert!(rejected > 100 && accepted > 100, "{rejected} rejected, {accepted} accepted");
 }
 
 #[test]
@@ -293,7 +294,7 @@ fn round_trip(before: &Image) -> (Image, Vec<String>) {
     (image(file.get_ref()), exported.lost_passwords)
 }
 
-/// What an etcd client can read.
+/// Everything in `image` that an etcd client can read.
 fn contents(image: &Image) -> impl PartialEq {
     let all = |revision| KvRange {
         key: "\0".into(),
@@ -315,7 +316,7 @@ fn contents(image: &Image) -> impl PartialEq {
     (image.kv_revision(), compacted, rows, history, leases, auth)
 }
 
-/// Puts of this many keys, two in each revision, and then a deletion.
+/// Builds a state from puts of `keys` keys, two in each revision, followed by one deletion.
 fn generated(keys: u64, value_bytes: usize, compacted: u64) -> Image {
     let mut import = KvImport::new(Revision(compacted));
     for number in 0..keys {
@@ -342,7 +343,7 @@ fn an_export_imports_as_the_same_state() {
     let cases = [
         ("etcd 3.4", image(ETCD_3_4)),
         ("etcd 3.5", image(ETCD_3_5)),
-        ("bumped", image(ETCD_3_5).with_bumped_revisions(1_000).unwrap()),
+        ("bumped revisions", image(ETCD_3_5).with_bumped_revisions(1_000).unwrap()),
         ("two levels of branches", generated(300, 5_000, 0)),
         ("one leaf more than a branch holds", generated(123, 5_000, 0)),
         ("compacted in the middle", generated(1_000, 0, 200)),

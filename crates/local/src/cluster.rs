@@ -14,7 +14,6 @@ use crate::process::{Ports, Process, State};
 
 /// The replicas' names. Their alphabetical order matches the order of node ids.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// The interval between readiness checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A status request that takes longer is retried.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +48,7 @@ impl Cluster {
         let list: Vec<String> = NAMES
             .iter()
             .zip(&ports)
-            .map(|(name, ports)| entry(name, ports))
+            .map(|(name, ports)| replica_spec(name, ports))
             .collect();
         let list = list.join(",");
         let numbered = (1..).zip(NAMES.iter().zip(ports));
@@ -80,7 +79,7 @@ impl Cluster {
             .map(|process| (process.name(), &process.ports));
         let list: Vec<String> = others
             .chain([(*name, &ports)])
-            .map(|(name, ports)| entry(name, ports))
+            .map(|(name, ports)| replica_spec(name, ports))
             .collect();
         let plan = self.plan.clone().argument("--join");
         let process = replica(&plan, name, NodeId(0), ports, &list.join(","));
@@ -250,15 +249,15 @@ fn replica(plan: &Plan, name: &str, node: NodeId, ports: Ports, list: &str) -> P
     )
 }
 
-fn entry(name: &str, ports: &Ports) -> String {
+fn replica_spec(name: &str, ports: &Ports) -> String {
     format!(
         "{name}=127.0.0.1:{}/{}/{}",
         ports.client, ports.peer, ports.liveness
     )
 }
 
-/// The ports recorded in this directory, or else free ones, which are then recorded. `first` replaces the
-/// first free one.
+/// The ports recorded in this directory, or else free ones, which are then recorded. If given, `first` is
+/// used as the first replica's client port.
 fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Result<Vec<Ports>, LocalError> {
     let path = directory.join("ports");
     let numbers = match std::fs::read_to_string(&path)
@@ -310,11 +309,11 @@ mod tests {
         let clients = |ports: &[Ports]| ports.iter().map(|ports| ports.client).collect::<Vec<_>>();
         assert_eq!(clients(&first), clients(&again));
         let cases = [
-            ("whole", "1 2 3 4", 1, true),
-            ("of another size", "1 2 3 4", 3, false),
+            ("four ports for one replica", "1 2 3 4", 1, true),
+            ("too few ports for three replicas", "1 2 3 4", 3, false),
             ("truncated", "1 2 3", 1, false),
             ("not numbers", "1 2 3 x", 1, false),
-            ("too large", "1 2 3 70000", 1, false),
+            ("a port above 65535", "1 2 3 70000", 1, false),
             ("empty", "", 1, false),
         ];
         for (name, text, replicas, want) in cases {
@@ -347,11 +346,11 @@ mod tests {
         let ready = cluster.ready(Duration::from_secs(60));
         // The script waits for this line, so it is still running when `ready` first checks it.
         let release = tokio::task::spawn_blocking(move || std::fs::write(go, "go\n"));
-        let error = ready.await.expect_err("no replica");
+        let error = ready.await.expect_err("the replica exits");
         assert!(
             matches!(&error, LocalError::Ended { name, tail, .. } if name == "a" && tail == "it is broken"),
             "{error}"
         );
-        release.await.expect("joins").expect("is read");
+        release.await.expect("the task ends").expect("the script reads the line");
     }
 }

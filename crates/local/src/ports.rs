@@ -12,11 +12,9 @@ use crate::error::LocalError;
 
 const FIRST: u16 = 15_000;
 const LAST: u16 = 31_999;
-/// The number of port ranges to try before giving up.
 const ATTEMPTS: usize = 200;
 
-/// Finds `count` consecutive free ports on 127.0.0.1. They are also suitable for processes that run beside a
-/// cluster.
+/// Finds `count` consecutive free ports on 127.0.0.1. Other test processes can use them too.
 pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
     let error = LocalError::Ports { wanted: count };
     let Some(last_start) = u16::try_from(count)

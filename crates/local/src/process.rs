@@ -1,4 +1,4 @@
-//! One replica as a process.
+//! Runs one replica of a local cluster as a child process.
 //!
 //! A process is signalled and reaped under one lock, so a signal never reaches another process that reuses
 //! its id. [`Process::state`] shows an exit at once. The log is one file across restarts.
@@ -18,10 +18,8 @@ use tokio::sync::watch;
 
 use crate::error::LocalError;
 
-/// The most bytes of a log that an error includes.
-const TAIL_BYTES: u64 = 4_096;
-/// The most lines of a log that an error includes.
-const TAIL_LINES: usize = 12;
+const LOG_TAIL_BYTES: u64 = 4_096;
+const LOG_TAIL_LINES: usize = 12;
 
 /// The state of a replica's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -193,7 +191,7 @@ impl Process {
             .and_then(|id| i32::try_from(id).ok())
             .and_then(Pid::from_raw);
         let pid =
-            id.ok_or_else(|| spawn_error(std::io::Error::other("the process ended before it was known")))?;
+            id.ok_or_else(|| spawn_error(std::io::Error::other("the started process has no id")))?;
         let child = Arc::new(Mutex::new(child));
         *instance = Some(Instance {
             pid,
@@ -211,7 +209,7 @@ impl Process {
             });
             let how = match exit.await {
                 Ok(status) => status.to_string(),
-                Err(error) => format!("its end was not seen: {error}"),
+                Err(error) => format!("waiting for it failed: {error}"),
             };
             state.send_replace(State::Exited(how));
         });
@@ -315,12 +313,12 @@ fn address(port: u16) -> String {
 fn tail(path: &Path) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
     let mut bytes = Vec::new();
-    file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
     let lines: Vec<&str> = text.lines().collect();
-    Ok(lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n"))
+    Ok(lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n"))
 }
 
 #[cfg(test)]

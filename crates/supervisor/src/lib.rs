@@ -1,14 +1,16 @@
-//! The supervisor behind `quorate run`: it runs a service on the one host that holds a role. Nothing here is a stable
-//! interface.
+//! The supervisor behind `quorate run`: it runs a service on the one host that holds a role (a named leader
+//! election). Nothing here is a stable interface.
 //!
 //! Two processes share the work, so that either alone can stop the service in time:
 //!
-//! - The *supervisor* campaigns for the role, runs the check, serves the probe and passes on each renewed deadline.
+//! - The *supervisor* campaigns for the role, runs the health checks, serves the HTTP probe and sends the
+//!   watchdog each renewed deadline of the role's lease.
 //! - The *watchdog*, its child in a session of its own, starts and stops the service. It starts nothing after the deadline,
 //!   and stops everything before it. It never talks to the cluster.
 //!
-//! If the watchdog dies or hangs, the supervisor stops the service. If both die, the kernel kills the program's process
-//! group and lets the addresses expire, and a shell that waits for that kills the program's cgroup.
+//! If the watchdog dies or hangs, the supervisor stops the service. If both die, the kernel kills the
+//! program's process group and lets the virtual IP addresses expire, and a helper shell that waits for the
+//! watchdog's exit kills the program's cgroup.
 //!
 //! A supervisor serves one role. For several roles, a *manager* process starts one supervisor each.
 
@@ -20,28 +22,19 @@ mod settings;
 pub use linux::{run, run_if_watchdog, run_program, run_roles};
 pub use settings::{Check, Connect, Error, Load, Restart, Service, Settings, Vip};
 
-/// Supervision needs Linux.
-///
-/// # Errors
-/// Always.
+/// Always fails, because supervision needs Linux.
 #[cfg(not(target_os = "linux"))]
 pub async fn run(_: Settings, _: Connect, _: Option<Load<Settings>>) -> Result<u8, Error> {
     Err(Error::Setup("`quorate run` works only on Linux".to_owned()))
 }
 
-/// Supervision needs Linux.
-///
-/// # Errors
-/// Always.
+/// Always fails, because supervision needs Linux.
 #[cfg(not(target_os = "linux"))]
 pub async fn run_roles(_: Load<Vec<Settings>>) -> Result<u8, Error> {
     Err(Error::Setup("`quorate run` works only on Linux".to_owned()))
 }
 
-/// Running a program needs Linux.
-///
-/// # Errors
-/// Always.
+/// Always fails, because running a program needs Linux.
 #[cfg(not(target_os = "linux"))]
 pub async fn run_program(
     _: &[std::ffi::OsString],

@@ -1,4 +1,5 @@
-//! What the caller passes to the supervisor, and the errors that it gets back.
+//! The settings and errors of the supervisor. Candidates compete for a role, and the role's holder runs the
+//! service for as long as it renews its lease.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -36,9 +37,9 @@ pub struct Settings {
     pub service: Service,
     /// The highest priority wins an election.
     pub priority: u32,
-    /// How long a renewal is valid.
+    /// How long the lease on the role lasts after each renewal.
     pub ttl: Duration,
-    /// How long to wait before taking the role from a lower priority. `None` never takes it.
+    /// How long to wait before taking the role from a holder of lower priority. `None` disables preemption.
     pub preempt_after: Option<Duration>,
     /// The health checks.
     pub checks: Vec<Check>,
@@ -73,7 +74,7 @@ pub struct Service {
     pub hook_timeout: Duration,
     /// The time between SIGTERM and SIGKILL while renewals succeed.
     pub stop_timeout: Duration,
-    /// How long before the deadline the stop begins when renewals fail.
+    /// How long before the lease expires the stop begins when renewals fail.
     pub stop_margin: Duration,
 }
 

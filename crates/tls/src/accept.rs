@@ -244,18 +244,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn handshake_warnings_are_rate_limited() {
         let failures = FailureLog::default();
-        let (one, other) = (
+        let (client_a, client_b) = (
             Some(IpAddr::from([10, 0, 0, 1])),
             Some(IpAddr::from([10, 0, 0, 2])),
         );
         let cases = [
-            ("the first", 0, one, "a", true),
-            ("again", 1, one, "a", false),
-            ("another at once", 1, other, "a", false),
-            ("another later", 10, other, "a", true),
-            ("the same", 10, other, "a", false),
-            ("for another reason", 10, other, "b", true),
-            ("the same after long", 600, other, "b", true),
+            ("the first failure", 0, client_a, "a", true),
+            ("the same failure after 1 s", 1, client_a, "a", false),
+            ("another client after 1 s", 1, client_b, "a", false),
+            ("another client after 10 s", 10, client_b, "a", true),
+            ("the same failure after 10 s", 10, client_b, "a", false),
+            ("another reason after 10 s", 10, client_b, "b", true),
+            ("the same failure after 600 s", 600, client_b, "b", true),
         ];
         for (case, seconds, address, why, want) in cases {
             advance(Duration::from_secs(seconds)).await;

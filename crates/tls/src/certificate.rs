@@ -38,7 +38,7 @@ impl CertificateInfo {
     }
 }
 
-/// The subject's common name, exactly as written. Of several, the last counts, as in etcd.
+/// The subject's common name, exactly as written. If there are several, the last is used, as in etcd.
 pub(crate) fn common_name(der: &[u8]) -> Option<String> {
     let (_, [.., subject]) = fields(der)?;
     let value = attributes(subject, COMMON_NAME)?.pop()?;

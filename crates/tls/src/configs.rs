@@ -142,7 +142,6 @@ pub(crate) fn client_port(
         .map_err(|error| cert.unusable(error))
 }
 
-/// Builds the configuration for accepting connections with these TLS versions.
 pub(crate) fn server_config(
     identity: &Identity,
     clients: Arc<dyn ClientCertVerifier>,

@@ -80,11 +80,12 @@ impl Network for TlsNetwork {
         Box::pin(self.connect(address, address))
     }
 
+    /// Dials an already resolved address, and verifies the certificate against `name`.
     fn dial_place<'a>(&'a self, resolved: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move { self.connect(&resolved.to_string(), name).await })
     }
 
-    /// Skips the TLS handshake, which would take longer than the round trip itself.
+    /// Checks only that something listens at the address. Skips the TLS handshake, which would be slower.
     fn knock(&self, resolved: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
         self.inner.knock(resolved)
     }

@@ -1,5 +1,5 @@
-//! Checks two kinds of certificate that etcd accepts and webpki does not: X.509 version 1, and one that is
-//! marked as a CA.
+//! Checks two kinds of certificate that etcd accepts and webpki does not: X.509 version 1, and a leaf
+//! certificate that is marked as a CA.
 //!
 //! No chain is built. A trusted certificate must have signed such a certificate directly, and it may be its
 //! own issuer.

@@ -1,5 +1,4 @@
-//! The cryptography: ring's, and P-521 from the `p521` crate, because ring lacks that curve and etcd accepts
-//! it.
+//! The rustls crypto provider: ring, plus the curve P-521, which etcd accepts and ring lacks.
 
 use std::sync::{Arc, LazyLock};
 
@@ -26,7 +25,8 @@ static P521_ALGORITHMS: [&dyn SignatureVerificationAlgorithm; 3] = [&P521_SHA256
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let ring = rustls::crypto::ring::default_provider();
     let WebPkiSupportedAlgorithms { all, mapping } = ring.signature_verification_algorithms;
-    // In TLS 1.2 an ECDSA scheme names only the hash, so any curve may follow. TLS 1.3 uses only the first.
+    // In TLS 1.2 an ECDSA scheme names only the hash, so the key may be on any curve. TLS 1.3 uses only the
+    // first algorithm of each scheme.
     let with_p521 = |&(scheme, algorithms): &(SignatureScheme, Algorithms)| -> (_, Algorithms) {
         let p521 = match scheme {
             SignatureScheme::ECDSA_NISTP256_SHA256 => &P521_ALGORITHMS[..1],

@@ -24,7 +24,6 @@ const DAY_S: i64 = 86_400;
 
 type Build<M> = Box<dyn Fn(&[Content], UnixTime) -> Result<M, TlsError> + Send + Sync>;
 
-/// A TLS configuration built from files.
 pub(crate) trait Reloadable: Send + Sync + 'static {
     fn certificate(&self) -> Option<&CertificateInfo>;
 }
@@ -56,7 +55,6 @@ pub(crate) enum Event {
 }
 
 impl<M: Reloadable> Reloader<M> {
-    /// Reads the files for the first time.
     pub(crate) fn load(
         files: Vec<(File, PathBuf)>,
         build: Build<M>,
@@ -190,7 +188,7 @@ mod tests {
     }
 
     fn now_s() -> i64 {
-        i64::try_from(UnixTime::now().as_secs()).expect("this era")
+        i64::try_from(UnixTime::now().as_secs()).expect("the time fits in an i64")
     }
 
     fn at(unix_s: i64) -> UnixTime {
@@ -225,7 +223,7 @@ mod tests {
         let reloader = reloader_of(&paths);
         let reload = || reloader.reload(at(now_s()));
         let in_use = || reloader.current().0.subject.clone();
-        assert_eq!(reload(), [], "nothing is new");
+        assert_eq!(reload(), [], "the files have not changed");
 
         let _ = authority.write(directory.path(), &named("second"));
         assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "second"));
@@ -240,9 +238,9 @@ mod tests {
         assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "third"));
 
         fs::write(&paths.key, "nothing").expect("written");
-        assert_eq!(reload(), [], "it may be half-written");
+        assert_eq!(reload(), [], "a first failure is not reported: the file may be half-written");
         assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("holds no private key")));
-        assert_eq!(reload(), [], "once is enough");
+        assert_eq!(reload(), [], "the same failure is reported only once");
         fs::remove_file(&paths.cert).expect("removed");
         assert_eq!(reload(), []);
         assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("cannot be read")));

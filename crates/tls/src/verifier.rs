@@ -1,5 +1,5 @@
-//! Verifies the certificates of servers and clients: with webpki, and with [`crate::direct`] for the kinds
-//! that it rejects.
+//! Verifies the certificates of servers and clients: with webpki, and with [`crate::lenient`] for the kinds
+//! that webpki rejects but etcd accepts.
 
 use std::sync::Arc;
 

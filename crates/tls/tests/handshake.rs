@@ -110,12 +110,12 @@ async fn ping(network: &dyn Network, address: &str) -> io::Result<()> {
         let mut stream = network.dial(address).await?;
         stream.write_all(b"ping").await?;
         stream.flush().await?;
-        let mut four = [0; 4];
-        stream.read_exact(&mut four).await?;
-        assert_eq!(&four, b"ping");
+        let mut received = [0; 4];
+        stream.read_exact(&mut received).await?;
+        assert_eq!(&received, b"ping");
         Ok(())
     };
-    timeout(TEST_TIMEOUT, exchange).await.expect("it ends soon")
+    timeout(TEST_TIMEOUT, exchange).await.expect("the round trip finishes in time")
 }
 
 async fn rejection_message(network: &dyn Network, address: &str) -> String {
@@ -133,7 +133,7 @@ async fn only_replicas_of_the_same_ca_can_connect() {
     let (cluster, other) = (TestCa::new("cluster"), TestCa::new("another cluster"));
     let network = cluster.network();
     let (address, mut failures) = echo(listen(&*network).await);
-    let mut why = async || {
+    let mut server_error = async || {
         timeout(TEST_TIMEOUT, failures.recv())
             .await
             .unwrap()
@@ -145,8 +145,8 @@ async fn only_replicas_of_the_same_ca_can_connect() {
     let line = rejection_message(&*cluster.client(false), &address).await;
     assert_eq!(line, "the other side asks for a certificate, and none was given");
     assert!(
-        why().await.contains("no certificates"),
-        "the listener's side knows, too"
+        server_error().await.contains("no certificates"),
+        "the server also reports the missing certificate"
     );
 
     // A client that has a certificate from another CA, but trusts this one.
@@ -157,14 +157,14 @@ async fn only_replicas_of_the_same_ca_can_connect() {
         line,
         "the other side does not trust the CA of this side's certificate"
     );
-    assert!(why().await.contains("UnknownIssuer"));
+    assert!(server_error().await.contains("UnknownIssuer"));
 
     let line = rejection_message(&*other.network(), &address).await;
     assert!(
         line.starts_with("the other side's certificate is not accepted: UnknownIssuer"),
         "{line}"
     );
-    assert!(why().await.contains("UnknownCA"));
+    assert!(server_error().await.contains("UnknownCA"));
 
     ping(&*network, &address).await.unwrap();
 }
@@ -192,7 +192,7 @@ async fn certificate_must_match_the_dialled_name() {
         "{line}"
     );
 
-    // A liveness link dials the resolved address, but verifies the certificate against the name.
+    // `dial_place` connects to an already resolved address, but verifies the certificate against the name.
     let resolved: SocketAddr = address.parse().unwrap();
     dialler.dial_place(resolved, "replica-b.test:2382").await.unwrap();
     let wrong = dialler
@@ -212,21 +212,21 @@ async fn clients_need_a_certificate_only_where_there_is_a_ca_for_them() {
         server: false,
         ..CertificateOptions::LOOPBACK
     });
-    let open = cluster.replica(None).clients(listen(&Tcp).await);
-    let (open, _failures) = echo(open);
-    ping(&*client(&cluster_ca, None), &open).await.unwrap();
-    ping(&*client(&cluster_ca, Some(&client_paths)), &open)
+    let no_client_ca = cluster.replica(None).clients(listen(&Tcp).await);
+    let (no_client_ca, _failures) = echo(no_client_ca);
+    ping(&*client(&cluster_ca, None), &no_client_ca).await.unwrap();
+    ping(&*client(&cluster_ca, Some(&client_paths)), &no_client_ca)
         .await
         .unwrap();
 
-    let closed = cluster.replica(Some(&ca)).clients(listen(&Tcp).await);
-    let (closed, _failures) = echo(closed);
-    ping(&*client(&cluster_ca, Some(&client_paths)), &closed)
+    let with_client_ca = cluster.replica(Some(&ca)).clients(listen(&Tcp).await);
+    let (with_client_ca, _failures) = echo(with_client_ca);
+    ping(&*client(&cluster_ca, Some(&client_paths)), &with_client_ca)
         .await
         .unwrap();
-    let line = rejection_message(&*client(&cluster_ca, None), &closed).await;
+    let line = rejection_message(&*client(&cluster_ca, None), &with_client_ca).await;
     assert!(line.contains("asks for a certificate"), "{line}");
-    let line = rejection_message(&*cluster.client(true), &closed).await;
+    let line = rejection_message(&*cluster.client(true), &with_client_ca).await;
     assert!(
         line.contains("does not trust the CA"),
         "the replicas' CA is not a client CA: {line}"
@@ -251,7 +251,7 @@ async fn plaintext_peer_gets_a_clear_error_in_both_directions() {
     assert_eq!(
         response.first(),
         Some(&0x15),
-        "an alert, and not a reset: {response:?}"
+        "expected a TLS alert, not a reset: {response:?}"
     );
     let why = timeout(TEST_TIMEOUT, failures.recv()).await.unwrap().unwrap();
     assert_eq!(why.kind(), io::ErrorKind::InvalidData);
@@ -307,7 +307,7 @@ async fn silent_client_times_out_without_blocking_others() {
     ping(&*network, &address).await.unwrap();
     let why = timeout(TEST_TIMEOUT, failures.recv()).await.unwrap().unwrap();
     assert_eq!(why.kind(), io::ErrorKind::TimedOut);
-    assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0, "closed");
+    assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0, "the server closed the connection");
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ counter!(
     Revision
 );
 counter!(
-    /// A session's fencing number. A later session of any worker has a larger one.
+    /// The fencing token of a worker's session. Every later session has a larger epoch.
     Epoch
 );
 counter!(

@@ -1,4 +1,4 @@
-//! The limits that a caller can reach. The error for a limit names it and says what to do.
+//! The limits on requests and on the stored state. The error for a limit names it and says what to do.
 
 /// Longest name of a replica, in bytes: the length of a DNS label.
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
@@ -29,7 +29,7 @@ pub const PROPOSAL_BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
 /// Client ids that one replica uses for the request ids of the writes that it forwards. Each supports almost
 /// [`CLIENT_RESULTS_MAX`] writes in flight.
 pub const FORWARDING_CLIENTS_MAX: usize = 16;
-/// Reads that wait for one barrier at one replica; more are rejected as overloaded.
+/// Reads that wait for one ReadIndex round at one replica; more are rejected as overloaded.
 pub const READS_WAITING_MAX: usize = 65_536;
 
 /// Watchers at one replica.
@@ -46,14 +46,15 @@ pub const CLIENTS_MAX: usize = 16_384;
 pub const CLIENTS_OVERSHOOT_MAX: usize = 1_024;
 /// Clients that one command may evict.
 pub const EVICTIONS_PER_COMMAND_MAX: usize = 256;
-/// Results that are cached for one client above the floor that it has acknowledged.
+/// Results that are cached for one client so that it can retry writes whose responses it has not
+/// acknowledged.
 pub const CLIENT_RESULTS_MAX: usize = 1_024;
 /// A client that has not written for this long may be evicted, milliseconds of log time.
 pub const CLIENT_IDLE_MS: u64 = 3_600_000;
 
 /// Sessions of workers.
 pub const SESSIONS_MAX: usize = 131_072;
-/// The limit on sessions before feature level 5.
+/// The limit on sessions while the cluster's feature level (its agreed format version) is below 5.
 pub const SESSIONS_BEFORE_LEVEL_5_MAX: usize = 65_536;
 /// Shortest time to live of a session, milliseconds.
 pub const SESSION_TTL_MS_MIN: u64 = 1_000;
@@ -64,7 +65,7 @@ pub const SESSION_TTL_MS_MAX: u64 = 86_400_000;
 pub const SESSION_RESUME_DELAY_MS_MAX: u64 = 50;
 /// Longest name, zone, resource group or unit of capacity of a worker, bytes.
 pub const WORKER_TEXT_BYTES_MAX: usize = 255;
-/// Units of capacity that a worker may name.
+/// Kinds of capacity, such as memory or slots, that a worker may declare.
 pub const WORKER_CAPACITIES_MAX: usize = 64;
 /// Leases of etcd's clients.
 pub const KV_LEASES_MAX: usize = 1_048_576;
@@ -87,15 +88,16 @@ pub const KV_USERS_MAX: usize = 10_000;
 pub const KV_ROLES_MAX: usize = 10_000;
 /// Roles of one etcd user. Every permission check goes through them.
 pub const KV_ROLES_PER_USER_MAX: usize = 1_000;
-/// Permissions of one etcd role. They are stored in one row, which every change rewrites.
+/// Permissions of one etcd role. They are stored in one record, which every change rewrites.
 pub const KV_PERMISSIONS_PER_ROLE_MAX: usize = 10_000;
-/// Bytes of the keys in one etcd role's permissions. Their row must fit into messages and snapshots.
+/// Bytes of the keys in one etcd role's permissions. Their record must fit into messages and snapshots.
 pub const KV_PERMISSION_BYTES_PER_ROLE_MAX: usize = 1_048_576;
 /// Alarms of the etcd API that are active at once.
 pub const KV_ALARMS_MAX: usize = 64;
 /// Members that were added and have not joined yet.
 pub const PENDING_MEMBERS_MAX: usize = 16;
-/// Roles that have candidates. Every heartbeat is a write, so this also bounds their load on the log.
+/// Elected roles (named leader elections, not etcd's roles) that have candidates. Every heartbeat is a write,
+/// so this also bounds their load on the log.
 pub const ROLES_MAX: usize = 256;
 /// Candidates for one role.
 pub const ROLE_CANDIDATES_MAX: usize = 16;
@@ -105,9 +107,10 @@ pub const ROLE_NAME_BYTES_MAX: usize = 128;
 pub const ROLE_TTL_MS_MIN: u64 = 1_000;
 /// Longest TTL of a candidate. A restored cluster waits this long before it grants a role.
 pub const ROLE_TTL_MS_MAX: u64 = 30_000;
-/// Longest hold time before a candidate preempts.
+/// Longest delay that a candidate may set before it preempts a role's holder.
 pub const ROLE_PREEMPT_AFTER_MS_MAX: u64 = 86_400_000;
-/// Assignments that one command reclaims from a departed worker. This bounds the time to apply the command.
+/// Work assignments that one command reclaims from a departed worker. This bounds the time to apply the
+/// command.
 pub const RECLAIMED_PER_COMMAND_MAX: usize = 512;
 /// Objects that one step of a background job processes.
 pub const JOB_STEP_OBJECTS_MAX: usize = 256;
@@ -159,7 +162,7 @@ pub const SEGMENTS_PER_COMMAND_MAX: usize = 256;
 pub const CHANNELS_PER_REQUEST_MAX: usize = 256;
 /// Binlogs that one request may add to one segment.
 pub const BINLOGS_PER_SAVE_MAX: usize = 256;
-/// Binlogs of one segment, which are stored in its row. Compaction merges them.
+/// Binlogs of one segment, which are stored in its record. Compaction merges them.
 pub const BINLOGS_PER_SEGMENT_MAX: usize = 1_024;
 /// Files of one binlog: one for each field, including the system fields.
 pub const BINLOG_FIELDS_MAX: usize = FIELDS_MAX + 8;
@@ -179,11 +182,11 @@ pub const SEGMENTS_PER_REQUEST_MAX: usize = 1_000;
 pub const IDS_PER_REQUEST_MAX: u64 = 1_000_000;
 /// Timestamps that one request may take: as many as there are in one millisecond.
 pub const TIMESTAMPS_PER_REQUEST_MAX: u32 = 1 << 18;
-/// Rows in one page of a listing.
+/// Items in one page of a listing.
 pub const PAGE_ROWS_MAX: u32 = 1_000;
-/// Rows that one page of a filtered listing scans. The page then ends, even if it is shorter than requested.
+/// Items that one page of a filtered listing scans. The page then ends, even if it is shorter than requested.
 pub const PAGE_SCANNED_MAX: usize = 1_000;
-/// Rows in one page of a listing by default.
+/// Items in one page of a listing by default.
 pub const PAGE_ROWS_DEFAULT: u32 = 100;
 
 /// Longest name of a database, collection, partition, alias or field, bytes (Milvus: 255).
@@ -200,7 +203,7 @@ pub const PARTITIONS_PER_COLLECTION_MAX: usize = 4_096;
 pub const PARTITIONS_WITH_KEY_DEFAULT: u32 = 16;
 /// Sum over all collections of shards times partitions (Milvus `rootCoord.maxGeneralCapacity`).
 pub const GENERAL_CAPACITY_MAX: u64 = 65_536;
-/// Aliases of a collection. Milvus has no limit, but here they are stored in the collection's row.
+/// Aliases of a collection. Milvus has no limit, but here they are stored in the collection's record.
 pub const ALIASES_PER_COLLECTION_MAX: usize = 256;
 /// Shards of a collection (Milvus `proxy.maxShardNum`).
 pub const SHARDS_MAX: u32 = 16;

@@ -12,11 +12,11 @@ pub struct Member {
     pub node: NodeId,
     /// The operator's name for it; in a StatefulSet the pod's name.
     pub name: MemberName,
-    /// The data directory that was admitted; a replica with another one must not act under this id.
+    /// The random id of its data directory. A replica with another directory must not use this node id.
     pub incarnation: Incarnation,
     /// `host:port` of the peer protocol (gRPC).
     pub peer_address: String,
-    /// `host:port` of the liveness links (raw TCP).
+    /// `host:port` of the raw TCP connections by which peers detect its failure.
     pub liveness_address: String,
     /// `host:port` for clients (gRPC).
     pub client_address: String,

@@ -93,10 +93,10 @@ bugs! {
 }
 
 #[cfg(feature = "sabotage")]
-pub use chosen::{is, with};
+pub use active_bug::{is, with};
 
 #[cfg(feature = "sabotage")]
-mod chosen {
+mod active_bug {
     use std::cell::Cell;
     use std::sync::OnceLock;
 

@@ -14,7 +14,6 @@ use tokio::time::sleep;
 
 use crate::event::{Activity, Event, Written};
 
-/// The interval between passes over a channel that still has sealed segments.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The size of a row with a vector and a few other fields.
 const BYTES_PER_ROW: u64 = 3_200;
@@ -73,9 +72,9 @@ impl Consumers {
     }
 }
 
-/// The state of one channel's consumer.
 struct Channel<H> {
     client: Client,
+    /// The worker's session id and epoch, by which the cluster rejects a stale worker.
     fence: Fence,
     assignment: v1::Assignment,
     /// The collection id and shard.
@@ -104,6 +103,7 @@ impl<H: Fn(Event<'_>)> Channel<H> {
             shard,
             page,
         };
+        // `open` lists the unflushed segments, which are growing or sealed.
         let mut sealed = self.client.data().get_recovery_info(request).await?.open;
         sealed.retain(|segment| segment.state() != v1::SegmentState::Growing);
         for segment in &sealed {
@@ -112,7 +112,7 @@ impl<H: Fn(Event<'_>)> Channel<H> {
                 self.write(segment, rows).await?;
             } else {
                 // The cluster rejects the flush while reserved rows may still arrive.
-                let mut saved = saved(segment);
+                let mut saved = next_report(segment);
                 saved.set_state(v1::SegmentState::Flushed);
                 self.save(saved).await?;
             }
@@ -126,7 +126,7 @@ impl<H: Fn(Event<'_>)> Channel<H> {
             binlog_id: self.client.ids().allocate(1).await?.start,
             rows,
         };
-        let mut saved = saved(segment);
+        let mut saved = next_report(segment);
         saved.binlogs.push(v1::Binlog {
             id: written.binlog_id,
             kind: v1::BinlogKind::Insert.into(),
@@ -163,7 +163,7 @@ impl<H: Fn(Event<'_>)> Channel<H> {
     }
 }
 
-fn saved(segment: &v1::Segment) -> v1::SavedSegment {
+fn next_report(segment: &v1::Segment) -> v1::SavedSegment {
     v1::SavedSegment {
         segment_id: segment.id,
         checkpoint: segment.checkpoint + 1,

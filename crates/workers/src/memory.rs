@@ -16,7 +16,6 @@ pub(crate) struct Memory {
 struct Held {
     /// Bytes by replica and segment.
     segments: BTreeMap<(u64, u64), u64>,
-    /// The total over all segments.
     bytes: u64,
 }
 
@@ -88,8 +87,8 @@ mod tests {
         };
         let memory = Memory::new(10);
         assert_eq!(memory.reserve(&segment(1, 6)), Ok(()));
-        assert_eq!(memory.reserve(&segment(1, 7)), Ok(()), "it grew");
-        let full = memory.reserve(&segment(2, 4)).expect_err("full");
+        assert_eq!(memory.reserve(&segment(1, 7)), Ok(()), "a reloaded segment replaces its old copy");
+        let full = memory.reserve(&segment(2, 4)).expect_err("the memory is full");
         assert_eq!(full, "the segment needs 4 bytes, but only 3 of 10 are free");
         memory.release(&segment(1, 7));
         assert_eq!(memory.reserve(&segment(2, 4)), Ok(()));

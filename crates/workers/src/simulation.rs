@@ -10,7 +10,6 @@ const ROWS_LOADED_PER_S: f64 = 2_000_000.0;
 const ROWS_INDEXED_PER_S: f64 = 200_000.0;
 /// The minimum duration of an assignment at speed 1.
 const DURATION_MIN: Duration = Duration::from_millis(20);
-/// The maximum duration of an assignment.
 const DURATION_MAX: Duration = Duration::from_secs(3_600);
 
 /// The speed, reliability and memory of a simulated worker.
@@ -72,9 +71,9 @@ mod tests {
             ("a channel", DataChannel, 0, 1.0, 20),
             ("a small segment", QuerySegment, 10, 1.0, 20),
             ("a large segment", QuerySegment, 1_000_000, 1.0, 500),
-            ("an index for it", IndexTask, 1_000_000, 1.0, 5_000),
-            ("ten times as fast", IndexTask, 1_000_000, 10.0, 500),
-            ("never", QuerySegment, 1, 0.0, 3_600_000),
+            ("an index of a large segment", IndexTask, 1_000_000, 1.0, 5_000),
+            ("an index at ten times the speed", IndexTask, 1_000_000, 10.0, 500),
+            ("speed 0 takes the maximum time", QuerySegment, 1, 0.0, 3_600_000),
         ];
         for (name, kind, rows, speed, want_ms) in cases {
             let simulation = Simulation {

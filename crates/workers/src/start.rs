@@ -12,7 +12,6 @@ use crate::event::{Activity, Event};
 use crate::memory::Memory;
 use crate::simulation::{Outcome, Simulation};
 
-/// How long releasing an assignment takes.
 const RELEASE_TIME: Duration = Duration::from_millis(2);
 /// An index's size is its segment's size divided by this.
 const INDEX_SIZE_DIVISOR: u64 = 8;
@@ -87,8 +86,8 @@ pub async fn start(
             if assignment.work.unwrap_or_default().kind() == v1::WorkKind::IndexTask {
                 on_event((Activity::Accepted, &assignment));
             }
-            let taken = run_assignment(&assignment, &simulation, &memory).await;
-            let activity = match &taken {
+            let result = run_assignment(&assignment, &simulation, &memory).await;
+            let activity = match &result {
                 Ok(Taken::Held) => Activity::Accepted,
                 Ok(Taken::Built(_)) => Activity::Built,
                 Err(_) => Activity::Failed,
@@ -97,7 +96,7 @@ pub async fn start(
                 consumers.start(&data_client, fence, &assignment, &on_event);
             }
             on_event((activity, &assignment));
-            Ok(taken?)
+            Ok(result?)
         }
     })
     .on_lead(move |shard, _| {

@@ -1,7 +1,7 @@
 //! Preloads the catalog before the first round, with many small objects or with large ones (ballast).
 //!
-//! All writes use the public API, so the replicas hold real rows in memory from their own allocator. Nothing
-//! is deleted afterwards, because the data directory is only used for this run.
+//! All writes use the public API, so the replicas store these objects exactly as they would in production.
+//! Nothing is deleted afterwards, because the data directory is only used for this run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,14 +32,14 @@ pub(crate) async fn objects(
     progress: &Progress,
 ) -> Result<(), BenchError> {
     let collections = objects.div_ceil(2);
-    let make = |number: u64| small_collection(OBJECTS_DATABASE, format!("c{number}"));
+    let make_request = |number: u64| small_collection(OBJECTS_DATABASE, format!("c{number}"));
     let meter = ProgressMeter::new(progress, "preloading objects", objects);
     fill(
         cluster.control(),
         OBJECTS_DATABASE,
         collections,
         SMALL_IN_FLIGHT,
-        make,
+        make_request,
         |done| meter.show(2 * done),
     )
     .await
@@ -103,10 +103,10 @@ async fn fill(
     database: &str,
     count: u64,
     in_flight: usize,
-    make: impl Fn(u64) -> v1::CreateCollectionRequest,
+    make_request: impl Fn(u64) -> v1::CreateCollectionRequest,
     mut show: impl FnMut(u64),
 ) -> Result<(), BenchError> {
-    const WHAT: &str = "fill the catalog";
+    const ACTION: &str = "fill the catalog";
     create_database(client, database).await?;
     let (writes, permits) = (client.writes(), Arc::new(Semaphore::new(in_flight)));
     let mut responses: JoinSet<Result<(), quorate_client::Error>> = JoinSet::new();
@@ -115,20 +115,20 @@ async fn fill(
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit
             .map_err(|_| BenchError::Internal("the semaphore that limits writes was closed".to_owned()))?;
-        let response = writes.send(make(number)).await.map_err(BenchError::call(WHAT))?;
+        let response = writes.send(make_request(number)).await.map_err(BenchError::call(ACTION))?;
         responses.spawn(async move {
             let result = response.await.map(drop);
             drop(permit);
             result
         });
         while let Some(result) = responses.try_join_next() {
-            result?.map_err(BenchError::call(WHAT))?;
+            result?.map_err(BenchError::call(ACTION))?;
             done += 1;
             show(done);
         }
     }
     while let Some(result) = responses.join_next().await {
-        result?.map_err(BenchError::call(WHAT))?;
+        result?.map_err(BenchError::call(ACTION))?;
         done += 1;
         show(done);
     }
@@ -151,10 +151,10 @@ mod tests {
         }
         let mut values: BTreeSet<String> = BTreeSet::new();
         for number in [0, 1, 63, 64] {
-            let one = large_collection(number);
+            let request = large_collection(number);
             let bytes = property_count(number) * VALUE_BYTES;
-            assert!(one.encoded_len() as u64 >= bytes && one.encoded_len() < COMMAND_BYTES_MAX);
-            values.extend(one.properties.into_values());
+            assert!(request.encoded_len() as u64 >= bytes && request.encoded_len() < COMMAND_BYTES_MAX);
+            values.extend(request.properties.into_values());
         }
         assert_eq!(values.len(), 1 + 2 + PROPERTIES_MAX + 1);
     }

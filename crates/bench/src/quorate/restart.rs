@@ -13,7 +13,6 @@ use crate::system::System;
 
 /// The interval between readiness checks, which limits the resolution of the result.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The timeout of one readiness check.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gracefully restarts a follower `times` times, and returns the nanoseconds from each start until it was
@@ -27,18 +26,18 @@ pub(crate) async fn restart_times(
     for _ in 0..times {
         let leadership = cluster.settle(max_wait).await?;
         let follower = usize::from(leadership.leader == 0);
-        cluster.inject(LeaderFault::Term, follower).await?;
+        cluster.inject(LeaderFault::Term, follower).await?; // Sends SIGTERM.
         cluster.ended(LeaderFault::Term, follower).await?;
         let started_ns = now_ns();
-        cluster.repair(LeaderFault::Term, follower)?;
-        ready(cluster, follower, max_wait).await?;
+        cluster.repair(LeaderFault::Term, follower)?; // Starts the process again.
+        wait_ready(cluster, follower, max_wait).await?;
         durations_ns.push(now_ns() - started_ns);
     }
     cluster.settle(max_wait).await?;
     Ok(durations_ns)
 }
 
-async fn ready(cluster: &QuorateCluster, member: usize, max_wait: Duration) -> Result<(), BenchError> {
+async fn wait_ready(cluster: &QuorateCluster, member: usize, max_wait: Duration) -> Result<(), BenchError> {
     let process = cluster.process(member)?;
     let (address, started) = (process.http_address(), Instant::now());
     loop {
@@ -59,7 +58,6 @@ async fn ready(cluster: &QuorateCluster, member: usize, max_wait: Duration) -> R
     }
 }
 
-/// The status line of the response to `/readyz`.
 async fn readyz_status_line(address: &str) -> std::io::Result<String> {
     let response = get(address, "/readyz").await?;
     Ok(response.lines().next().unwrap_or_default().to_owned())

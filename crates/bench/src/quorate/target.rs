@@ -1,4 +1,4 @@
-//! The writes of a round.
+//! The writes that the failover benchmark sends to Quorate in one round (one injected fault).
 //!
 //! Writes alternate between allocating an id and creating a partition. Both take one id from the cluster's
 //! counter (see [`crate::checker`]). The number of partitions is limited per collection and in total, so each
@@ -14,7 +14,6 @@ use crate::checker::{Acked, History};
 use crate::open_loop::Target;
 use crate::record::Records;
 
-/// The database of the benchmark's own collections.
 pub(super) const DATABASE: &str = "bench";
 /// Collections of one round.
 const COLLECTIONS: u64 = 2;
@@ -30,7 +29,6 @@ pub(super) struct Layout {
     round: u64,
 }
 
-/// The operation that a write performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Kind {
     AllocateId,
@@ -61,27 +59,27 @@ impl Layout {
         }
     }
 
-    /// The name of the row that a write creates, if any. It is unique within the round.
-    fn row(&self, sequence: u64) -> Option<String> {
+    /// The name of the partition that a write creates, if any. It is unique within the round.
+    fn created_partition(&self, sequence: u64) -> Option<String> {
         match self.kind(sequence) {
             Kind::AllocateId => None,
             Kind::CreatePartition {
                 collection,
                 partition,
-            } => Some(row_name(&collection, &partition)),
+            } => Some(partition_path(&collection, &partition)),
         }
     }
 
-    /// Combines the round's writes with the ids allocated before and after them, and the rows that the
+    /// Combines the round's writes with the ids allocated before and after them, and the partitions that the
     /// cluster lists.
     pub(super) fn history(&self, records: &Records, ids: (u64, u64), listed: Vec<(String, u64)>) -> History {
         let acked = records.acked().map(|(sequence, id)| Acked {
             id,
-            partition: self.row(sequence),
+            partition: self.created_partition(sequence),
         });
         History {
             acked: acked.collect(),
-            failed: records.failed().map(|(sequence, _)| self.row(sequence)).collect(),
+            failed: records.failed().map(|(sequence, _)| self.created_partition(sequence)).collect(),
             id_before: ids.0,
             id_after: ids.1,
             listed,
@@ -90,7 +88,7 @@ impl Layout {
 }
 
 /// A name for a partition that is unique within the round.
-pub(super) fn row_name(collection: &str, partition: &str) -> String {
+pub(super) fn partition_path(collection: &str, partition: &str) -> String {
     format!("{collection}/{partition}")
 }
 

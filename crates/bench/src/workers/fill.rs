@@ -17,24 +17,20 @@ use crate::progress::{Progress, ProgressMeter};
 use crate::quorate::{create_database, small_collection};
 
 const DATABASE: &str = "scale";
-/// The field that is indexed.
-const FIELD: &str = "vector";
-/// The most calls in flight at once.
+const INDEXED_FIELD: &str = "vector";
 const IN_FLIGHT: usize = 64;
 /// Rows per segment: the minimum for which an index is built.
 const ROWS: u64 = INDEX_ROWS_MIN;
-/// The size of each file of a segment.
 const FILE_BYTES: u64 = 500_000;
 /// The ids of the two system fields and of a small collection's two fields.
 const FIELDS: [u64; 4] = [0, 1, 100, 101];
 /// How long the data nodes may take to flush all reserved rows.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(600);
-/// The interval between checks of the flush state.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A collection with a single segment that holds all its rows, to be split into `segments` segments.
 #[derive(Debug, Clone)]
-struct Seed {
+struct UnsplitCollection {
     name: String,
     collection: u64,
     segments: u64,
@@ -52,15 +48,15 @@ pub(super) async fn fill(
     let meter = ProgressMeter::new(progress, "creating collections", collections);
     let segment_count = |number: u64| segments * (number + 1) / collections - segments * number / collections;
     let created = run_concurrently(0..collections, &meter, |number| {
-        create_seed(client, number, segment_count(number))
+        create_unsplit(client, number, segment_count(number))
     });
-    let seeds = created.await.map_err(BenchError::call("create collections"))?;
+    let unsplit = created.await.map_err(BenchError::call("create collections"))?;
     flush(client).await?;
     let meter = ProgressMeter::new(progress, "splitting segments", collections);
-    let split = run_concurrently(seeds.iter(), &meter, |seed| split(client, seed));
+    let split = run_concurrently(unsplit.iter(), &meter, |item| split(client, item));
     split.await.map_err(BenchError::call("split segments"))?;
     let meter = ProgressMeter::new(progress, "indexing and loading collections", collections);
-    let requested = run_concurrently(seeds.iter(), &meter, |seed| index_and_load(client, &seed.name));
+    let requested = run_concurrently(unsplit.iter(), &meter, |item| index_and_load(client, &item.name));
     requested
         .await
         .map(drop)
@@ -98,7 +94,7 @@ where
 }
 
 /// Creates a collection and reserves its rows in a segment.
-async fn create_seed(client: &Client, number: u64, segments: u64) -> Result<Seed, Error> {
+async fn create_unsplit(client: &Client, number: u64, segments: u64) -> Result<UnsplitCollection, Error> {
     let name = format!("c{number}");
     let request = small_collection(DATABASE, name.clone());
     let collection = client.root().create_collection(request).await?.collection_id;
@@ -126,7 +122,7 @@ async fn create_seed(client: &Client, number: u64, segments: u64) -> Result<Seed
         wanted,
     };
     let assigned = client.data().assign_segment(request).await?.assigned;
-    Ok(Seed {
+    Ok(UnsplitCollection {
         name,
         collection,
         segments,
@@ -134,14 +130,13 @@ async fn create_seed(client: &Client, number: u64, segments: u64) -> Result<Seed
     })
 }
 
-/// Flushes all collections, and waits until the flush is complete.
 async fn flush(client: &Client) -> Result<(), BenchError> {
-    const WHAT: &str = "flush all collections";
+    const ACTION: &str = "flush all collections";
     let flushing = client
         .data()
         .flush_all(v1::FlushAllRequest { request: None })
         .await;
-    let until_segment_id = flushing.map_err(BenchError::call(WHAT))?.until_segment_id;
+    let until_segment_id = flushing.map_err(BenchError::call(ACTION))?.until_segment_id;
     let started = Instant::now();
     loop {
         let request = v1::GetFlushStateRequest {
@@ -149,7 +144,7 @@ async fn flush(client: &Client) -> Result<(), BenchError> {
             ..Default::default()
         };
         let state = client.data().get_flush_state(request).await;
-        if state.map_err(BenchError::call(WHAT))?.flushed {
+        if state.map_err(BenchError::call(ACTION))?.flushed {
             return Ok(());
         }
         if started.elapsed() > FLUSH_TIMEOUT {
@@ -163,23 +158,23 @@ async fn flush(client: &Client) -> Result<(), BenchError> {
     }
 }
 
-/// Replaces the seed's segment with many segments, through a compaction.
-async fn split(client: &Client, seed: &Seed) -> Result<(), Error> {
-    if seed.segments == 0 {
+/// Replaces the collection's single segment with many segments, through a compaction.
+async fn split(client: &Client, unsplit: &UnsplitCollection) -> Result<(), Error> {
+    if unsplit.segments == 0 {
         return Ok(());
     }
     let request = v1::GetSegmentInfoRequest {
-        collection_id: seed.collection,
-        segment_ids: vec![seed.segment],
+        collection_id: unsplit.collection,
+        segment_ids: vec![unsplit.segment],
     };
     let segments = client.data().get_segment_info(request).await?.segments;
     let version = segments.first().map_or(0, |segment| segment.version);
-    let ids = client.ids().allocate(seed.segments).await?;
+    let ids = client.ids().allocate(unsplit.segments).await?;
     let request = v1::CompleteCompactionRequest {
         request: None,
-        collection_id: seed.collection,
+        collection_id: unsplit.collection,
         inputs: vec![v1::CompactionInput {
-            segment_id: seed.segment,
+            segment_id: unsplit.segment,
             version,
         }],
         outputs: ids.map(output).collect(),
@@ -216,7 +211,7 @@ async fn index_and_load(client: &Client, name: &str) -> Result<(), Error> {
     let index = v1::CreateIndexRequest {
         database: database.clone(),
         collection: collection.clone(),
-        field: FIELD.to_owned(),
+        field: INDEXED_FIELD.to_owned(),
         index_type: "HNSW".to_owned(),
         ..Default::default()
     };

@@ -18,11 +18,10 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How long assigning may take per thousand segments.
 const ASSIGN_TIMEOUT_PER_1000: Duration = Duration::from_secs(5);
 const ASSIGN_TIMEOUT_MIN: Duration = Duration::from_secs(300);
-/// How long the baseline processor use is measured.
 const BASELINE_TIME: Duration = Duration::from_secs(5);
 /// The length of each sample that is compared with the baseline.
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
-/// Samples vary, so one counts as idle up to the baseline times this factor, plus `TOLERANCE_CORES`.
+/// Samples vary, so a sample counts as idle up to the baseline times this factor, plus `TOLERANCE_CORES`.
 const TOLERANCE_FACTOR: f64 = 1.5;
 const TOLERANCE_CORES: f64 = 0.05;
 
@@ -32,7 +31,7 @@ pub(super) struct IdleCpu(f64);
 
 impl IdleCpu {
     /// Measures the baseline. The cluster and its workers must be idle.
-    pub(super) async fn of(cluster: &QuorateCluster, pool: &WorkerPool) -> Self {
+    pub(super) async fn measure(cluster: &QuorateCluster, pool: &WorkerPool) -> Self {
         Self(cores(cluster, pool, BASELINE_TIME).await)
     }
 

@@ -1,10 +1,10 @@
 //! The workers benchmark: the coordinator of a large vector database, with many collections, segments and
 //! workers.
 //!
-//! The failover gap is measured as in `quorate bench failover`, on the same cluster when it is empty and when
-//! it is full. The workers follow the real protocol and run in separate processes; the query node that is
-//! killed has a process to itself. An assignment counts as moved once a linearizable read shows its new
-//! owner. Rows, files and searches are not simulated.
+//! The failover gap (the client's write outage) is measured as in `quorate bench failover`, on the same
+//! cluster when it is empty and when it is full. The workers follow the real protocol and run in separate
+//! processes; the query node that is killed has a process to itself. An assignment counts as moved once a
+//! linearizable read shows its new owner. Rows, files and searches are not simulated.
 
 mod fill;
 mod idle;
@@ -36,13 +36,11 @@ use leader::{SETTLE_TIMEOUT, memory, metrics};
 pub use options::WorkerOptions;
 pub use report::WorkerReport;
 
-/// How long all workers may take to open their sessions.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the planner's processor use is measured.
 const PLANNING_TIME: Duration = Duration::from_secs(5);
 /// The interval between changes when a busy planner is measured.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(10);
-/// The interval between checks of the workers' assignments.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A replica's default grace period for a worker whose stream has broken.
 const GRACE_MS: f64 = 1_000.0;
@@ -97,7 +95,7 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
             "{segments_served} segments are served, which is not the number created"
         )));
     }
-    let full = memory(&cluster).await?;
+    let with_segments = memory(&cluster).await?;
     progress(format!("all segments are indexed and served after {fill_s} s"));
 
     let idle = planner_cpu(&cluster, None).await?;
@@ -126,7 +124,7 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
         filled: gaps(&filled),
         failures,
         fill_s,
-        bytes_per_segment: full.saturating_sub(with_workers) / options.segments,
+        bytes_per_segment: with_segments.saturating_sub(with_workers) / options.segments,
         bytes_per_worker: with_workers.saturating_sub(without_workers) / options.workers as u64,
         planner_cpu: [idle, busy],
         victim_segments,
@@ -147,7 +145,7 @@ async fn rounds(
     monitor: &StallMonitor,
     progress: &Progress,
 ) -> Result<Vec<Round>, BenchError> {
-    let (mut done, idle_cpu) = (Vec::new(), IdleCpu::of(cluster, pool).await);
+    let (mut done, idle_cpu) = (Vec::new(), IdleCpu::measure(cluster, pool).await);
     for number in 1..=rounds {
         idle_cpu.wait_until_idle(cluster, pool, SETTLE_TIMEOUT).await?;
         let round = Box::pin(round::run(cluster, LeaderFault::Kill, SETTLE_TIMEOUT, monitor)).await?;
@@ -195,12 +193,12 @@ async fn segments_served(client: &Client) -> Result<(u64, u64), BenchError> {
     counted.await.map_err(BenchError::call("list the workers"))
 }
 
-/// The fraction of a core that the leader's planner uses. If `changing` is given, that client alters a
+/// The fraction of a core that the leader's planner uses. If `writer` is given, that client alters a
 /// collection continuously.
-async fn planner_cpu(cluster: &QuorateCluster, changing: Option<&Client>) -> Result<f64, BenchError> {
+async fn planner_cpu(cluster: &QuorateCluster, writer: Option<&Client>) -> Result<f64, BenchError> {
     const NAME: &str = "quorate_planning_seconds_sum";
     let (started, before) = (Instant::now(), metrics(cluster).await?.sum(NAME));
-    match changing {
+    match writer {
         None => sleep(PLANNING_TIME).await,
         Some(client) => {
             let mut ticks = interval(CHANGE_INTERVAL);

@@ -24,7 +24,7 @@ pub struct WorkerOptions {
     pub workers: usize,
     /// How many of them are query nodes.
     pub query_nodes: usize,
-    /// How many times the leader is killed in the empty cluster, and again in the full one.
+    /// How many times the leader is killed before the cluster is populated, and again afterwards.
     pub rounds: u32,
     /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,

@@ -12,9 +12,9 @@ use crate::table::aligned;
 /// The results of the workers benchmark.
 #[derive(Debug, Clone)]
 pub struct WorkerReport {
-    /// The client's gap when the leader of the empty cluster is killed, in milliseconds.
+    /// The client's write outage (gap) when the leader of the empty cluster is killed, in milliseconds.
     pub(super) empty: Option<Percentiles>,
-    /// The same for the full cluster.
+    /// The same outage after the cluster was populated.
     pub(super) filled: Option<Percentiles>,
     /// The total of failed calls, lost writes, duplicated writes and unrecovered rounds.
     pub(super) failures: u64,
@@ -69,8 +69,8 @@ impl WorkerReport {
             self.victim_segments,
             self.grace_ms,
         );
-        let row = |name: &str, of: &Percentiles| {
-            let figures = [of.p50, of.p90, of.max].map(|ms| format!("{ms:.1}"));
+        let row = |name: &str, gap: &Percentiles| {
+            let figures = [gap.p50, gap.p90, gap.max].map(|ms| format!("{ms:.1}"));
             std::iter::once(name.to_owned())
                 .chain(figures)
                 .collect::<Vec<String>>()

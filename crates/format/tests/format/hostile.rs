@@ -9,8 +9,7 @@ use quorate_format::raft::{Membership, SMALL_BYTES_MAX, Small, Vote};
 use quorate_format::v1;
 use quorate_types::{Member, NodeId, Position};
 
-/// Passes the bytes to each decoder.
-fn open_all(bytes: &[u8]) {
+fn run_all_decoders(bytes: &[u8]) {
     let _ = envelope::open::<v1::Entry>(bytes);
     let _ = envelope::open::<v1::Answer>(bytes);
     let _ = envelope::open::<v1::SnapshotRecord>(bytes);
@@ -83,7 +82,7 @@ proptest! {
         if enveloped && !bytes.is_empty() {
             bytes[0] = envelope::VERSION;
         }
-        open_all(&bytes);
+        run_all_decoders(&bytes);
     }
 
     #[test]
@@ -97,19 +96,19 @@ proptest! {
         let mut bytes = which.get(&samples).to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
-        open_all(&bytes);
+        run_all_decoders(&bytes);
         bytes.truncate(end.index(bytes.len()));
-        open_all(&bytes);
+        run_all_decoders(&bytes);
     }
 }
 
 #[test]
 fn truncated_or_overlong_raft_metadata_is_rejected() {
-    let whole = membership().seal();
-    for end in 0..whole.len() {
-        assert!(Membership::open(&whole[..end]).is_err(), "cut at {end}");
+    let valid = membership().seal();
+    for end in 0..valid.len() {
+        assert!(Membership::open(&valid[..end]).is_err(), "cut at {end}");
     }
-    let mut longer = whole.to_vec();
+    let mut longer = valid.to_vec();
     longer.push(0);
     assert!(matches!(Membership::open(&longer), Err(OpenError::Value(_))));
     for vote in [&[][..], &[1], &[1; 17], &[1; 19], &[2; 18]] {
@@ -131,8 +130,8 @@ fn an_oversized_length_prefix_is_rejected_without_allocating() {
 
 #[test]
 fn a_member_with_an_invalid_name_is_rejected() {
-    let whole = membership();
-    let mut bytes = whole.seal().to_vec();
+    let valid = membership();
+    let mut bytes = valid.seal().to_vec();
     // The first member's name is empty. Its length follows one set of three ids, the member count and the
     // node id.
     let length_at = 1 + 8 + (8 + 3 * 8) + 8 + 8;

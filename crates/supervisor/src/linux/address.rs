@@ -1,4 +1,4 @@
-//! Adds and removes the virtual IP addresses through netlink.
+//! Adds and removes the virtual IP addresses (VIPs) of a role, an elected service, through netlink.
 
 use std::ffi::CString;
 use std::net::IpAddr;
@@ -19,8 +19,8 @@ struct Assigned {
     address: Vip,
     is_global: bool,
     is_secondary: bool,
-    /// False for the address of any role, which has a short lifetime.
-    is_lasting: bool,
+    /// Whether its lifetime exceeds `VIP_LIFETIME_MAX`, so that it cannot be the VIP of any role.
+    is_long_lived: bool,
 }
 
 /// Checks that the interface can carry the addresses, and that removing them will not cut the host off.
@@ -49,14 +49,15 @@ pub(super) fn validate(service: &Service) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a lasting address is the only one of its family, or the primary one in a network where the host has others.
+/// Whether `ip` seems to be the host's own: it is the only long-lived address of its family, or the primary
+/// address of a network in which the host has secondary addresses.
 fn seems_hosts_own(ip: IpAddr, service: &Service, assigned: &[Assigned]) -> bool {
     let is_comparable =
-        |one: &&Assigned| one.is_global && one.is_lasting && one.address.ip.is_ipv4() == ip.is_ipv4();
+        |item: &&Assigned| item.is_global && item.is_long_lived && item.address.ip.is_ipv4() == ip.is_ipv4();
     let (found, others): (Vec<&Assigned>, Vec<&Assigned>) = assigned
         .iter()
         .filter(is_comparable)
-        .partition(|one| one.address.ip == ip);
+        .partition(|existing| existing.address.ip == ip);
     found.iter().any(|found| {
         let depends_on_it = |other: &&Assigned| {
             other.is_secondary
@@ -68,8 +69,8 @@ fn seems_hosts_own(ip: IpAddr, service: &Service, assigned: &[Assigned]) -> bool
     })
 }
 
-/// Adds the addresses, or extends their lifetime. The kernel removes them some time after it ends. Returns one that was
-/// missing, if any.
+/// Adds the addresses, or extends their lifetime. The kernel removes them some time after the lifetime ends.
+/// Returns an address that had been missing, if any.
 pub(super) fn add(service: &Service, lifetime: Duration) -> Result<Option<Vip>, String> {
     if service.vips.is_empty() {
         return Ok(None);
@@ -79,9 +80,9 @@ pub(super) fn add(service: &Service, lifetime: Duration) -> Result<Option<Vip>, 
         interface.protect_secondaries(service);
         let assigned = interface.list()?;
         for &vip in &service.vips {
-            // The route of another role's address leaves with that role, so it does not count.
+            // The route of another role's address disappears when that role moves, so it does not count.
             let provides_route = |other: &Assigned| {
-                other.is_lasting && !is_vip(service, other) && is_in_network(other.address.ip, vip)
+                other.is_long_lived && !is_vip(service, other) && is_in_network(other.address.ip, vip)
             };
             interface.add(
                 vip,
@@ -89,13 +90,13 @@ pub(super) fn add(service: &Service, lifetime: Duration) -> Result<Option<Vip>, 
                 vip.ip.is_ipv6() && assigned.iter().any(provides_route),
             )?;
         }
-        let is_missing = |vip: &Vip| assigned.iter().all(|one| one.address.ip != vip.ip);
+        let is_missing = |vip: &Vip| assigned.iter().all(|existing| existing.address.ip != vip.ip);
         Ok(service.vips.iter().copied().find(is_missing))
     });
     added.map_err(|error| describe("add an address to", service, &error))
 }
 
-/// Removes the addresses, whatever prefix length they have. One that is absent is no error.
+/// Removes the addresses, whatever prefix length they have. An absent address is not an error.
 pub(super) fn remove(service: &Service) -> Result<(), String> {
     if service.vips.is_empty() {
         return Ok(());
@@ -103,9 +104,9 @@ pub(super) fn remove(service: &Service) -> Result<(), String> {
     let removed = Interface::open(&service.interface).and_then(|mut interface| {
         interface.protect_secondaries(service);
         service.vips.iter().try_for_each(|&vip| interface.remove(vip))?;
-        let mut left = interface.list()?;
-        left.retain(|left| is_vip(service, left));
-        left.iter().try_for_each(|left| interface.remove(left.address))
+        let mut remaining = interface.list()?;
+        remaining.retain(|item| is_vip(service, item));
+        remaining.iter().try_for_each(|item| interface.remove(item.address))
     });
     match removed {
         Err(error) if error.raw_os_error() != Some(libc::ENODEV) => {
@@ -115,11 +116,11 @@ pub(super) fn remove(service: &Service) -> Result<(), String> {
     }
 }
 
-/// Removes the addresses from a standby, if another program has added any. Returns whether there was one.
+/// Removes the addresses from a standby, if another program has added any. Returns whether any was found.
 pub(super) fn remove_strays(service: &Service) -> Result<bool, String> {
     let assigned = Interface::open(&service.interface).and_then(|mut interface| interface.list());
     let assigned = assigned.map_err(|error| describe("list the addresses of", service, &error))?;
-    if !assigned.iter().any(|one| is_vip(service, one)) {
+    if !assigned.iter().any(|existing| is_vip(service, existing)) {
         return Ok(false);
     }
     validate(service)?;
@@ -176,7 +177,8 @@ impl Interface {
         })
     }
 
-    /// By default, removing the first IPv4 address of a network removes the later ones too, and so does its expiry.
+    /// By default, removing the first IPv4 address of a network removes the later ones too, and so does its
+    /// expiry. This turns that off.
     fn protect_secondaries(&self, service: &Service) {
         if service.vips.iter().any(|vip| vip.ip.is_ipv4()) {
             // A failure must not keep the addresses from moving.
@@ -215,7 +217,7 @@ impl Interface {
                     },
                     is_global: header.ifa_scope == libc::RT_SCOPE_UNIVERSE,
                     is_secondary: u32::from(header.ifa_flags) & IfaFlags::Secondary as u32 != 0,
-                    is_lasting: Duration::from_secs(seconds.into()) > VIP_LIFETIME_MAX,
+                    is_long_lived: Duration::from_secs(seconds.into()) > VIP_LIFETIME_MAX,
                 });
             }
         }
@@ -236,7 +238,7 @@ impl Interface {
             lifetimes.ifa_prefered = 0;
         }
         if has_route {
-            // The host's own route to the network must not take on our lifetime.
+            // The host's own route to the network must not inherit the VIP's short lifetime.
             flags |= IfaFlags::Noprefixroute as u32;
         }
         let mut request = Request::new()

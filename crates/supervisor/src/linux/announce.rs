@@ -32,7 +32,6 @@ impl Announcer {
         Ok(Some(Self(socket)))
     }
 
-    /// Announces each address once.
     pub(super) fn announce(&self, service: &Service) -> io::Result<()> {
         let index = interface_index(&service.interface)?;
         // Tunnels have no neighbour caches.

@@ -1,4 +1,5 @@
-//! How a candidate that failed holds back, so that it does not keep the service from a healthy one.
+//! Backoff in the election for a role, whose holder runs a service. A candidate whose service failed delays
+//! its next attempts, so that a healthy candidate can get the role.
 
 use std::time::Duration;
 
@@ -10,14 +11,14 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 const PREEMPT_DELAY_MAX: Duration = Duration::from_secs(86_400);
 /// How long a candidate that does not preempt stays demoted after one failure.
 const FIRST_DEMOTION: Duration = Duration::from_secs(600);
-/// Assumed for a service that has never been healthy on this host.
+/// The start time that is assumed for a service that has never been healthy on this host.
 const START_TIME_DEFAULT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     /// The latest delay.
     delay: Option<Duration>,
-    /// Since the service was last stable.
+    /// The number of failures since the service was last stable.
     failures: u32,
     failed_at: Option<Instant>,
     /// How long the service last took to become healthy.
@@ -33,7 +34,8 @@ impl Backoff {
         self.start_time = start_time;
     }
 
-    /// Counts a failed check as an extra failure: a standby cannot run it, so nothing shows when the cause is gone.
+    /// Counts a failed health check as an extra failure, because a standby cannot run the check to learn
+    /// whether the cause is gone.
     pub(super) fn record_failed_check(&mut self) {
         self.failures = self.failures.max(1);
     }
@@ -47,7 +49,8 @@ impl Backoff {
         delay
     }
 
-    /// Grows tenfold with each repeated failure, because every attempt of a broken candidate stops a healthy holder.
+    /// The wait before preempting the holder. It grows tenfold with each repeated failure, because every
+    /// attempt of a broken candidate stops a healthy holder.
     pub(super) fn preempt_delay(&self, configured: Duration) -> Duration {
         if self.failures < 2 {
             return configured;
@@ -59,15 +62,15 @@ impl Backoff {
             .min(PREEMPT_DELAY_MAX)
     }
 
-    /// Until when the candidate has the lowest priority, if it has now. Otherwise two broken candidates would pass the
-    /// role between them, and a healthy third one would never get it.
+    /// If the candidate is demoted to the lowest priority, returns when that ends. Without demotion, two
+    /// broken candidates would alternate, and a healthy third would never get the role.
     pub(super) fn demoted_until(&self, preempt_after: Option<Duration>) -> Option<Instant> {
         let end = self.failed_at? + self.preempt_delay(preempt_after.unwrap_or(FIRST_DEMOTION));
         (Instant::now() < end).then_some(end)
     }
 
-    /// The longest start period for a candidate that has failed and now takes the role from a working holder. It grows, so
-    /// that a service which has become slower starts in the end.
+    /// Limits how long the service may take to become healthy when a failed candidate preempts a working
+    /// holder. The limit grows with each failure, so that a service that has become slower can still start.
     pub(super) fn start_period_max(&self, preempt_after: Option<Duration>) -> Option<Duration> {
         let has_preempted = preempt_after.is_some() && self.demoted_until(preempt_after).is_none();
         let start_time = self.start_time.unwrap_or(START_TIME_DEFAULT);

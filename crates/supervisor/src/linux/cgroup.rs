@@ -1,7 +1,9 @@
-//! A cgroup for the program, which its processes cannot leave by starting a session or changing their user.
+//! A cgroup for the supervised program, which its processes cannot leave by starting a session or changing
+//! their user.
 //!
-//! The watchdog starts the program from inside the cgroup and then leaves it. A shell outside waits until the watchdog has
-//! ended, for whatever reason, and then kills and removes the cgroup. If that shell was killed too, the next watchdog does it.
+//! The watchdog (the process that starts and stops the program) starts it from inside the cgroup and then
+//! leaves it. A guard shell outside the cgroup waits until the watchdog has ended, for whatever reason, and
+//! then kills and removes the cgroup. If that shell was killed too, the next watchdog does it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, PipeWriter};
@@ -15,7 +17,8 @@ use super::process::{Children, own_session};
 const PREFIX: &str = "quorate-program-";
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r _; echo 1 >"$CGROUP/cgroup.kill"
 for delay in 0.01 0.1 1 1; do [ -d "$CGROUP" ] && ! rmdir "$CGROUP" || exit; sleep $delay; done"#;
-/// Another watchdog can take a new cgroup for an abandoned one before it is locked.
+/// Another watchdog can mistake a new cgroup for an abandoned one before it is locked, so creation is
+/// retried.
 const CREATE_ATTEMPTS: usize = 3;
 
 #[derive(Debug)]
@@ -68,7 +71,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Also kills processes that this one may not signal. The caller kills and waits for its descendants in any case.
+    /// Kills the cgroup's processes, even those that this process may not signal. The caller kills and waits
+    /// for its descendants in any case.
     pub(super) fn kill(&mut self) {
         if self.leave().is_ok() {
             let _ = write(&self.path.join("cgroup.kill"), "1");
@@ -95,9 +99,9 @@ fn locate(cgroups: &str, mounts: &str) -> Option<PathBuf> {
 }
 
 fn create_locked(parent: &Path) -> io::Result<(PathBuf, File)> {
-    // A process id would not be unique among PID namespaces.
+    // The name uses the time, because a process id would not be unique among PID namespaces.
     let path = parent.join(format!("{PREFIX}{}", BootTime::now().as_nanos()));
-    fs::create_dir(&path).map_err(at(parent))?;
+    fs::create_dir(&path).map_err(with_path(parent))?;
     let lock = File::open(&path)?;
     lock.try_lock().map_err(io::Error::other)?;
     if !path.join("cgroup.kill").exists() {
@@ -132,7 +136,7 @@ fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     own_session(&mut shell, Vec::new());
-    children.spawn(&mut shell).map_err(at(Path::new("/bin/sh")))?;
+    children.spawn(&mut shell).map_err(with_path(Path::new("/bin/sh")))?;
     children.spare_existing()?;
     Ok(writer)
 }
@@ -140,10 +144,10 @@ fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
 fn write(file: &Path, text: &str) -> io::Result<()> {
     let opened = OpenOptions::new().write(true).open(file);
     let written = opened.and_then(|mut file| io::Write::write_all(&mut file, text.as_bytes()));
-    written.map_err(at(file))
+    written.map_err(with_path(file))
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 

@@ -1,4 +1,6 @@
-//! The messages between the supervisor and the watchdog: lines of JSON on a Unix socket. The first is the [`Service`].
+//! The messages between the supervisor, which renews the lease on a role, and the watchdog process, which
+//! runs the role's service until the lease's deadline. They are lines of JSON on a Unix socket. The first
+//! message is the [`Service`].
 //!
 //! [`Service`]: crate::settings::Service
 
@@ -24,7 +26,7 @@ pub(super) enum Order {
     Start { token: u64, deadline: BootTime },
     /// A renewal was confirmed.
     Extend { deadline: BootTime },
-    /// Replace the deadline, also by an earlier one.
+    /// Replace the deadline, even if the new deadline is earlier.
     Reset { deadline: BootTime },
     /// Pass a signal to the program.
     Forward { signal: i32 },
@@ -43,7 +45,8 @@ pub(super) enum Report {
     Started,
     /// The stop has begun, and cannot be cancelled.
     Stopping(Cause),
-    /// SIGKILL was sent and the addresses were dropped. What remains may run past the deadline.
+    /// SIGKILL was sent and the virtual IP addresses were removed. The remaining cleanup may run past the
+    /// deadline.
     Fenced,
     /// The last message. Only `Ok` confirms the stop.
     Stopped {
@@ -60,7 +63,7 @@ pub(super) enum Cause {
     Expired,
     Exited(Status),
     Failed(String),
-    /// A check that runs only on the holder failed.
+    /// A health check that runs only on the role's holder failed.
     Unhealthy(String),
     /// The host's network cannot carry the addresses. The service itself has not failed.
     Network(String),
@@ -98,7 +101,7 @@ impl Channel {
         serde_json::from_str(&self.reader.next_line().await.ok()??).ok()
     }
 
-    /// Asks the kernel, because the runtime may not have polled the socket yet.
+    /// Queries the kernel directly, because the runtime may not have polled the socket yet.
     pub(super) fn has_unread_bytes(&self) -> bool {
         rustix::io::ioctl_fionread(&self.writer).is_ok_and(|bytes| bytes > 0)
     }

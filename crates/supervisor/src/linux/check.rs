@@ -1,4 +1,4 @@
-//! Runs health checks.
+//! Runs the health checks of a supervised service. `token` is the fencing token passed to their commands.
 
 use std::future::pending;
 use std::mem;
@@ -14,7 +14,7 @@ use super::command;
 use super::process::{Children, Group, Status};
 use crate::settings::{Check, Service};
 
-/// The longest pause during the start period, so that the probe passes soon after the service is up.
+/// The longest pause during the start period, so that the service is reported healthy soon after it is up.
 const STARTING_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Checks {
         }
     }
 
-    /// Replaces the checks. One whose command stays the same keeps its health.
+    /// Replaces the checks. A check whose command stays the same keeps its health.
     pub(super) fn set(&mut self, checks: impl IntoIterator<Item = Check>) {
         let mut before = mem::take(&mut self.checkers);
         for check in checks {
@@ -54,7 +54,7 @@ impl Checks {
         }
     }
 
-    /// The worst health. A failing check with a weight counts only towards [`Self::penalty`].
+    /// The worst health of all checks. A failing check with a weight counts only towards [`Self::penalty`].
     pub(super) fn health(&self) -> Health {
         let mut health = Health::Passing;
         for checker in &self.checkers {
@@ -78,7 +78,7 @@ impl Checks {
         weights.fold(0, u32::saturating_add)
     }
 
-    /// Runs the checks until the health of one changes. Cancel-safe.
+    /// Runs the checks until the health of any check changes. Cancel-safe.
     pub(super) async fn changed(&mut self, service: &Service, token: Option<u64>) {
         if self.checkers.is_empty() {
             return pending().await;

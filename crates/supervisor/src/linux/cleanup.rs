@@ -1,4 +1,6 @@
-//! The forced part of a stop. The watchdog runs it, and so does the supervisor at startup and if the watchdog fails.
+//! Forcibly stops a supervised service: kills its processes, removes its virtual IP addresses and runs the
+//! `--on-standby` hook. The watchdog process does this, or the supervisor at startup and if the watchdog
+//! fails.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,12 +12,12 @@ use super::process::{Children, Status};
 use super::{address, command};
 use crate::settings::Service;
 
-/// How long killed processes may take to disappear. One that waits for a hung disk never does.
+/// How long killed processes may take to disappear. A process that waits for a hung disk never does.
 pub(super) const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the service's processes and drops its addresses, without waiting.
 pub(super) fn fence(service: &Service, children: &Children) -> Result<(), String> {
-    // `finish` repeats this and reports an error.
+    // An error is ignored here, because `finish` repeats the kill and reports it.
     let _ = children.kill();
     address::remove(service)
 }

@@ -52,8 +52,9 @@ impl Sub<Duration> for BootTime {
     }
 }
 
-/// One moment on both clocks. Take it before the requests whose deadlines it converts: a later suspend then makes the
-/// result too early, and never too late.
+/// Simultaneous readings of both clocks, for converting an `Instant` to a `BootTime`. Create it before
+/// sending the requests that return the deadlines: a later suspend then makes a converted deadline too early,
+/// never too late.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Anchor {
     boot: BootTime,
@@ -62,7 +63,7 @@ pub(super) struct Anchor {
 
 impl Anchor {
     pub(super) fn now() -> Self {
-        // In this order, a delay between the two also makes deadlines earlier.
+        // In this order, a delay between the two readings also makes deadlines earlier.
         let boot = BootTime::now();
         let instant = Instant::now();
         Self { boot, instant }

@@ -1,4 +1,4 @@
-//! The command lines and the environment of the program, the hooks and the check.
+//! The command lines and the environment of a supervised program, its hooks and its health checks.
 
 use std::env;
 use std::ffi::OsStr;
@@ -30,7 +30,8 @@ pub(super) fn program(service: &Service, token: u64) -> Option<Command> {
     Some(command)
 }
 
-/// A hook or a check. The script is not in the command line, where its own `pgrep -f` or `pkill -f` would match it.
+/// The command for a hook or a check. The script is passed in the environment, so that a `pgrep -f` or `pkill
+/// -f` in the script does not match the script's own shell.
 pub(super) fn shell(service: &Service, script: &str, token: Option<u64>) -> Command {
     let mut command = for_service(service, "/bin/sh".as_ref(), token);
     command

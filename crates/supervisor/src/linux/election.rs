@@ -1,4 +1,5 @@
-//! The supervisor's candidacy: registering, waiting for a grant, and giving it back.
+//! The supervisor's part in the election for a role: it registers as a candidate, waits until the role is
+//! granted to it, and releases the role. A standby is a candidate that does not hold the role.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -12,9 +13,10 @@ use crate::settings::{Connect, Error, Settings};
 
 /// How often a standby retries its registration, or looks for failing heartbeats.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// A client is bound to one cluster id. After this long without a heartbeat, the cluster may have been restored with another.
+/// A client is bound to one cluster id. After this long without a heartbeat, the cluster may have been
+/// restored with a new id, so the supervisor reconnects.
 const RECONNECT_AFTER: Duration = Duration::from_secs(10);
-/// How long a hand-over may wait to learn its reason.
+/// The timeout of the read that tells whether a hand-over is a manual transfer.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How the candidate compares with the others.
@@ -72,7 +74,7 @@ impl<'a> Election<'a> {
         );
     }
 
-    /// Campaigns until the role is granted, which is never unless the candidate is eligible. Cancel-safe.
+    /// Campaigns until the role is granted. An ineligible candidate waits forever. Cancel-safe.
     pub(super) async fn wait_for_grant(
         &mut self,
         is_eligible: bool,
@@ -112,7 +114,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Makes one attempt. The new candidate is not eligible, so cancelling this cannot leave a grant behind.
+    /// Tries once to register. The new candidate is not eligible, so cancelling this cannot leave a grant
+    /// behind.
     async fn register(&mut self) -> Result<(), Error> {
         let Settings { service, ttl, .. } = self.settings;
         let client = (self.connect)().map_err(Error::Setup)?;
@@ -153,7 +156,7 @@ impl<'a> Election<'a> {
         self.failing_since = None;
     }
 
-    /// Stays ineligible, and returns any grant that was already on its way. No service may be running.
+    /// Stays ineligible, and releases any grant that was already in flight. No service may be running.
     pub(super) async fn decline_grants(&self) -> Infallible {
         if let Some(candidate) = self.candidate() {
             candidate.set_eligible(false);
@@ -181,8 +184,8 @@ impl<'a> Election<'a> {
         let Ok(Ok(Some(role))) = timeout(READ_TIMEOUT, roles.get(&self.settings.service.role)).await else {
             return false;
         };
-        let mut standbys = role.candidates.iter().filter(|one| !one.holds);
-        let successor = standbys.find(|one| one.name == role.successor);
+        let mut standbys = role.candidates.iter().filter(|candidate| !candidate.holds);
+        let successor = standbys.find(|standby| standby.name == role.successor);
         successor.is_some_and(|successor| successor.priority <= priority)
     }
 

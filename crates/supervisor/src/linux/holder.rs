@@ -1,4 +1,5 @@
-//! The supervisor while it holds the role: from the grant until the service has stopped.
+//! The supervisor's loop from winning the election for a role until the role's service has stopped. A
+//! separate watchdog process runs the service, and stops it before the deadline of the role's lease.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ use crate::settings::{Check, Settings};
 
 /// What the supervisor keeps from one grant to the next.
 pub(super) struct Context<'a> {
-    /// As they were at the start. [`Host::settings`] has those that a reload can change.
+    /// The initial settings. [`Host::settings`] has those that a reload can change.
     pub(super) settings: &'a Settings,
     pub(super) children: &'a Children,
     pub(super) election: Election<'a>,
@@ -33,7 +34,7 @@ pub(super) struct Context<'a> {
 pub(super) struct Tenure {
     pub(super) grant: Grant,
     pub(super) states: watch::Receiver<RoleState>,
-    /// Taken before the grant was requested.
+    /// Converts deadlines to `BootTime`. It was created before the grant was requested.
     pub(super) anchor: Anchor,
     /// Shortens the start period of the checks.
     pub(super) start_period_max: Option<Duration>,
@@ -51,7 +52,7 @@ pub(super) struct Outcome {
     /// The candidate's lowest priority during the grant.
     pub(super) priority_min: u32,
     pub(super) program: Option<Status>,
-    /// Only `Ok` allows a release.
+    /// Whether the service has certainly stopped. Only then may the role be released.
     pub(super) stopped: Result<(), String>,
 }
 
@@ -96,7 +97,7 @@ pub(super) async fn hold(
         is_terminated: false,
     };
     loop {
-        holder.review(host, election);
+        holder.reconcile(host, election);
         probe.set_active_until(
             holder
                 .healthy_since
@@ -134,6 +135,7 @@ struct Holder<'a> {
     token: u64,
     /// The last deadline that the watchdog acknowledged.
     deadline: BootTime,
+    /// When the watchdog reported that it had killed the service and removed its addresses.
     fenced_at: Option<BootTime>,
     /// The checks that run only on the holder, from the start of the service until its stop begins.
     checks: Checks,
@@ -150,7 +152,7 @@ struct Holder<'a> {
 }
 
 impl Holder<'_> {
-    /// When a working watchdog would have been done.
+    /// When the supervisor stops the service itself, because a working watchdog would have finished.
     fn takeover_time(&self) -> BootTime {
         let service = &self.settings.service;
         match self.fenced_at {
@@ -160,7 +162,7 @@ impl Holder<'_> {
     }
 
     fn send(&mut self, order: Order) {
-        // From then on the watchdog reads nothing.
+        // After it has killed the service, the watchdog reads no more orders.
         if self.fenced_at.is_none() {
             self.watchdog.channel.send(&order);
         }
@@ -201,7 +203,7 @@ impl Holder<'_> {
     }
 
     /// Acts on the current settings and health.
-    fn review(&mut self, host: &mut Host, election: &mut Election<'_>) {
+    fn reconcile(&mut self, host: &mut Host, election: &mut Election<'_>) {
         if self.cause.is_some() {
             return;
         }
@@ -262,7 +264,7 @@ impl Holder<'_> {
         self.cause = Some(cause);
     }
 
-    /// Stops the service in the watchdog's place. Its children become ours when it dies.
+    /// Stops the service in the watchdog's place. This process inherits the watchdog's children when it dies.
     async fn take_over(mut self, probe: &Probe, reason: &str) -> Outcome {
         let service = &self.settings.service;
         probe.set_active_until(None);

@@ -1,4 +1,5 @@
-//! What the supervisor watches on its own host in every state: signals, the configuration file, the network and host checks.
+//! Monitors the supervisor's host, whether or not it holds the elected role: signals, the configuration file,
+//! the network interface and the host's health checks.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl Host {
         self.notifier.notify(&self.settings, state, token);
     }
 
-    /// `token` is the grant under which the service may be running. Cancel-safe.
+    /// Waits for an event. `token` is the fencing token, if this host holds the role. Cancel-safe.
     pub(super) async fn next_event(&mut self, token: Option<u64>) -> Event {
         loop {
             let service = &self.settings.service;
@@ -128,14 +129,14 @@ impl Host {
         let Some(reload) = self.reload.as_ref().filter(|_| signal == libc::SIGHUP) else {
             return Event::Forward(signal);
         };
-        let reloaded = reload().and_then(|settings| self.accept(settings));
+        let reloaded = reload().and_then(|settings| self.apply_reloaded(settings));
         reloaded.unwrap_or_else(|error| {
             tracing::error!("keeping the current settings: {error}");
             Event::Changed
         })
     }
 
-    fn accept(&mut self, settings: Settings) -> Result<Event, String> {
+    fn apply_reloaded(&mut self, settings: Settings) -> Result<Event, String> {
         let old = &self.settings;
         let is_same_service =
             (&old.service, old.ttl, old.probe) == (&settings.service, settings.ttl, settings.probe);
@@ -151,7 +152,8 @@ impl Host {
         Ok(Event::Terminate(libc::SIGTERM))
     }
 
-    /// Switches to the settings for which the service was stopped. Returns false if the supervisor is to exit.
+    /// Switches to the reloaded settings after the service has stopped. Returns false if the supervisor is to
+    /// exit.
     pub(super) fn restart(&mut self) -> bool {
         let Some(settings) = self.replacement.take().filter(|_| !self.is_exiting) else {
             return false;
@@ -162,7 +164,7 @@ impl Host {
     }
 }
 
-/// Checks the carrier, and keeps the addresses off a standby.
+/// Checks that the interface is up. Also removes the virtual IP addresses unless this host holds the role.
 fn check_network(service: &Service, is_holder: bool) -> Result<(), String> {
     if service.vips.is_empty() {
         return Ok(());

@@ -1,7 +1,9 @@
-//! Keeps a second supervisor on this host from removing the addresses of the first, or running its standby hook.
+//! Keeps a second supervisor on this host from removing the first supervisor's virtual IP addresses, or
+//! running its `--on-standby` hook.
 //!
-//! A lock is an abstract Unix socket, so it needs no directory and is scoped to the network namespace. The watchdog inherits
-//! it, which makes a restarted supervisor wait until its predecessor's service has stopped.
+//! A lock is an abstract Unix socket, so it needs no directory and is scoped to the network namespace. The
+//! watchdog process, which runs the service, inherits the lock, which makes a restarted supervisor wait until
+//! its predecessor's service has stopped.
 
 use std::io::{self, ErrorKind};
 use std::os::linux::net::SocketAddrExt;

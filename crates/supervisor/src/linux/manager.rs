@@ -1,4 +1,4 @@
-//! Runs one supervisor process for each role of a configuration file.
+//! Runs one supervisor process for each role (an elected service) in a configuration file.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,11 +18,9 @@ use crate::settings::{Error, Load, Restart, Settings};
 
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
-/// Starts this command again with `--role` for each role, passes signals on, and follows the file on SIGHUP. Returns the
-/// highest exit code once all supervisors have ended. Must be polled on the main thread.
-///
-/// # Errors
-/// If the file is invalid at the start.
+/// Starts this command again with `--role` for each role, forwards signals, and reloads the file on SIGHUP.
+/// Returns the highest exit code once all supervisors have ended. Fails if the file is invalid at the start.
+/// Must be polled on the main thread.
 pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
     let failed = |error: io::Error| Error::Setup(format!("cannot supervise processes: {error}"));
     let mut signals = Signals::install().map_err(failed)?;
@@ -34,7 +32,7 @@ pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
         running: BTreeMap::new(),
         code: 0,
     };
-    manager.want(load().map_err(Error::Setup)?);
+    manager.set_wanted_roles(load().map_err(Error::Setup)?);
     if let Err(error) = title::hide_arguments() {
         tracing::warn!("cannot hide the command line from `pgrep -f`: {error}");
     }
@@ -55,14 +53,14 @@ pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
             manager.wanted.clear();
         } else if signal == libc::SIGHUP && !is_exiting {
             match load() {
-                Ok(roles) => manager.want(roles),
+                Ok(roles) => manager.set_wanted_roles(roles),
                 Err(error) => {
                     tracing::error!("keeping the current settings: {error}");
                     continue;
                 }
             }
         }
-        manager.pass_on(signal);
+        manager.forward_signal(signal);
     }
 }
 
@@ -77,18 +75,18 @@ struct Manager {
 
 struct Process {
     group: Group,
-    /// Whether its role has left the file since it started.
+    /// Whether its role was removed from the configuration file after the process started.
     is_removed: bool,
 }
 
 impl Manager {
-    fn want(&mut self, roles: Vec<Settings>) {
+    fn set_wanted_roles(&mut self, roles: Vec<Settings>) {
         let entry = |settings: Settings| (settings.service.role, (settings.restart, Instant::now()));
         self.wanted = roles.into_iter().map(entry).collect();
     }
 
-    /// A reload stops the supervisors of the roles that it removed.
-    fn pass_on(&mut self, signal: i32) {
+    /// Sends `signal` to every supervisor. After a reload, those of removed roles get SIGTERM instead.
+    fn forward_signal(&mut self, signal: i32) {
         for (role, process) in &mut self.running {
             let is_removed = signal == libc::SIGHUP && !self.wanted.contains_key(role);
             process.is_removed |= is_removed;
@@ -123,17 +121,17 @@ impl Manager {
             }
             false
         });
-        // Reaps them, and the orphans of a supervisor that was killed.
+        // Reaps the exited supervisors, and the orphans of a supervisor that was killed.
         let _ = self.children.running();
     }
 
-    /// Starts the supervisors that are due, and returns when the next one is.
+    /// Starts the supervisors that are due, and returns the time of the next pending start.
     fn start_due(&mut self) -> Option<Instant> {
         for (role, (_, next_start)) in &mut self.wanted {
             if self.running.contains_key(role) || *next_start > Instant::now() {
                 continue;
             }
-            // This path is our own version even after an upgrade has replaced the file.
+            // This path is the running binary, even after an upgrade has replaced the file.
             let mut command = Command::new("/proc/self/exe");
             command
                 .arg0("quorate")

@@ -1,4 +1,5 @@
-//! Runs `--on-change` for each change of state, in order and without delaying the supervisor.
+//! Runs the `--on-change` hook whenever this candidate's state in the election changes, in order and without
+//! delaying the supervisor.
 
 use std::process::Command;
 use std::time::Duration;

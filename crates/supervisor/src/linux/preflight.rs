@@ -1,13 +1,13 @@
-//! Checks settings against this host, before they are used.
+//! Checks the settings of `quorate run` against this host, before they are used.
 
 use super::announce::Announcer;
 use super::{address, command};
 use crate::settings::Settings;
 
-/// Changes nothing.
+/// Checks that the program exists and that the virtual IP addresses are usable. Changes nothing.
 pub(super) fn validate(settings: &Settings) -> Result<(), String> {
     let service = &settings.service;
-    // The active hook may mount the program.
+    // With `--on-active`, skip this check, because that hook may mount the program's file system.
     if let (Some(program), None) = (service.program.first(), &service.on_active)
         && !command::is_executable(program)
     {
@@ -20,7 +20,7 @@ pub(super) fn validate(settings: &Settings) -> Result<(), String> {
 /// Warns of settings that work, but probably not as intended.
 pub(super) fn warn(settings: &Settings) {
     let service = &settings.service;
-    // The hook follows the program, which may use the first half of the margin.
+    // The standby hook runs after the program has stopped, which may take half of the stop margin.
     let time_left = match service.program.is_empty() {
         true => service.stop_margin,
         false => service.stop_margin / 2,

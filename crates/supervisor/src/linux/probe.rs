@@ -1,4 +1,5 @@
-//! The HTTP probe for load balancers: 200 on a healthy holder and 503 elsewhere, for any method and path.
+//! The HTTP probe for load balancers: 200 if this host holds the elected role and is healthy, else 503, for
+//! any method and path.
 
 use std::convert::Infallible;
 use std::future::ready;

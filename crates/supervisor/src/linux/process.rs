@@ -50,7 +50,7 @@ impl fmt::Display for Status {
     }
 }
 
-/// The children of this process. There must be only one of these, with its clones.
+/// The children of this process. Create only one instance per process, and clone it.
 #[derive(Debug, Clone)]
 pub(super) struct Children(Rc<RefCell<Table>>);
 
@@ -58,7 +58,7 @@ pub(super) struct Children(Rc<RefCell<Table>>);
 struct Table {
     /// The leaders of [`Group`]s. They are not reaped, which reserves the group's id.
     leaders: Vec<Pid>,
-    /// What finished hooks left running. These are neither killed nor waited for.
+    /// Processes that finished hooks left running. They are neither killed nor waited for.
     spared: Vec<Pid>,
 }
 
@@ -107,7 +107,7 @@ impl Children {
                     running.push(pid);
                 }
             }
-            // A child that died after it was listed has handed over its own children.
+            // A child that died after it was listed has left its children to this process, so list again.
             let again = list_children()?;
             if !running.is_empty() || again.iter().all(|pid| listed.contains(pid)) {
                 return Ok(running);
@@ -120,7 +120,7 @@ impl Children {
     pub(super) async fn reap(&self) -> Infallible {
         if let Ok(mut exits) = unix::signal(SignalKind::child()) {
             while exits.recv().await.is_some() {
-                // A stop lists them again, and reports an error.
+                // Errors are ignored here. Stopping the service lists the children again, and reports them.
                 let _ = self.running();
             }
         }
@@ -129,13 +129,14 @@ impl Children {
 
     /// Sends SIGKILL to every child that is not spared, and to its process group. Returns whether any was running.
     pub(super) fn kill(&self) -> io::Result<bool> {
-        // First, because it works even if /proc cannot be read.
+        // Kill the known groups first, because that works even if /proc cannot be read.
         for &leader in &self.0.borrow().leaders {
             let _ = kill_process_group(leader, Signal::KILL);
         }
         let running = self.running()?;
         for &pid in &running {
-            // Most children lead no group. One that may not be signalled keeps running, and the caller times out.
+            // Most children lead no group. A child that may not be signalled keeps running, and the caller
+            // times out.
             let _ = kill_process_group(pid, Signal::KILL);
             let _ = kill_process(pid, Signal::KILL);
         }
@@ -228,8 +229,9 @@ pub(super) fn own_group(command: &mut Command, death_signal: Signal) {
     unsafe { command.process_group(0).pre_exec(die_with_parent) };
 }
 
-/// The command will lead a session, which signals to our process group or terminal do not reach, and inherit `fds`.
-#[allow(unsafe_code, reason = "the standard library can do neither")]
+/// Makes the command inherit `fds` and start a new session, so that it does not get the signals sent to this
+/// process's group or terminal.
+#[allow(unsafe_code, reason = "the standard library cannot start a session or pass descriptors")]
 pub(super) fn own_session(command: &mut Command, fds: Vec<RawFd>) {
     let detach = move || {
         setsid()?;
@@ -245,8 +247,9 @@ pub(super) struct Lifeline {
     _ends: [OwnedFd; 2],
 }
 
-/// Makes the kernel kill the command's whole process group when the result is dropped or this process dies. The command
-/// inherits nothing that it could close. The parent-death signal reaches only the leader, and a change of user clears it.
+/// Makes the kernel kill the command's whole process group when the result is dropped or this process dies.
+/// The command inherits nothing that it could close. A parent-death signal is not enough: it reaches only the
+/// leader, and a change of user clears it.
 #[allow(unsafe_code, reason = "the standard library cannot configure a pipe's signal")]
 pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<Lifeline> {
     let (reader, writer) = io::pipe()?;

@@ -1,4 +1,4 @@
-//! Runs one program to its end, without a role.
+//! Runs one program under a watchdog process until it exits or a deadline passes, without an election.
 
 use std::ffi::OsString;
 use std::io;
@@ -20,7 +20,8 @@ const KILLED: Status = Status::Killed(libc::SIGKILL as u8);
 /// Runs the program, passes signals on to it, and returns its exit code once all its descendants are dead too. Must be
 /// polled on the main thread.
 ///
-/// This process and a watchdog each kill the program when the latest of `deadlines` passes, or when the other one dies.
+/// This process and a watchdog each kill the program when the most recent value of `deadlines` passes. If
+/// either process dies, the survivor kills the program.
 ///
 /// # Errors
 /// [`Error::Setup`] if the program was not started, and [`Error::Failed`] if some of its processes may still run.

@@ -1,4 +1,5 @@
-//! The supervisor's life: start up, and then alternate between standby and holding the role.
+//! The main loop of `quorate run`. The supervisor alternates between standby, in which it campaigns for a
+//! role, and holding the role, in which its watchdog process runs the service.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -36,7 +37,7 @@ pub fn run(
     connect: Connect,
     reload: Option<Load<Settings>>,
 ) -> LocalBoxFuture<'static, Result<u8, Error>> {
-    // The roles of a file may share one log.
+    // Name the role in each log line, because the roles of a configuration file may share one log.
     let span = match reload {
         Some(_) => tracing::info_span!("role", name = %settings.service.role),
         None => Span::none(),

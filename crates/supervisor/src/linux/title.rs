@@ -16,8 +16,9 @@ pub(super) fn set_name(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces the command line, where a check's `pgrep -f NAME` or a hook's `pkill -f NAME` would find the name. Even the role
-/// is left out, because it is often the name of the service. `std::env::args` is of no use afterwards.
+/// Replaces the command line, so that a `pgrep -f NAME` or `pkill -f NAME` in a health check or hook does not
+/// match this process. Even the role's name is left out, because it is often the name of the service.
+/// `std::env::args` is of no use afterwards.
 #[allow(
     unsafe_code,
     reason = "the kernel reads the command line from the process's memory"

@@ -1,5 +1,6 @@
-//! The watchdog process. It serves one grant: it starts the service, and stops it before the deadline whatever becomes of
-//! the supervisor. It does not log while the service runs, because a write to standard error can block.
+//! The watchdog process. When its parent, the supervisor, is granted a role, the watchdog starts the role's
+//! service. It stops the service before the deadline of the role's lease, even if the supervisor dies or
+//! hangs. It does not log while the service runs, because a write to standard error can block.
 
 use std::env;
 use std::io;
@@ -20,7 +21,8 @@ use super::signals::Signals;
 use super::{address, cleanup, command, title};
 use crate::settings::Service;
 
-/// An announcement can be lost, so it is repeated at intervals that double from the first to the second of these.
+/// The announcement of a virtual IP address (gratuitous ARP) can be lost, so it is repeated at intervals that
+/// double from the minimum to the maximum.
 const ANNOUNCE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
@@ -41,14 +43,14 @@ pub fn run_if_watchdog() -> Option<ExitCode> {
 
 fn run() -> io::Result<()> {
     title::set_name(WATCHDOG_NAME)?;
-    // The channel, and then the locks, which stay open until the end.
+    // The first descriptor is the socket to the supervisor. The others are locks, held until exit.
     let mut inherited = inherited_fds()?.into_iter();
     let socket = inherited
         .next()
         .ok_or_else(|| io::Error::other("only `quorate run` can start this"))?;
     let runtime = Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        // A service manager may signal every process of the unit.
+        // Ignore signals, because a service manager may signal every process of the unit.
         Signals::install()?;
         match Watchdog::wait_for_start(Channel::new(socket.into())?).await? {
             Some(watchdog) => {
@@ -65,13 +67,13 @@ fn run() -> io::Result<()> {
 
 #[allow(unsafe_code, reason = "inherited descriptors arrive as numbers")]
 fn inherited_fds() -> io::Result<Vec<OwnedFd>> {
-    let adopt = |argument: String| -> io::Result<OwnedFd> {
+    let take_ownership = |argument: String| -> io::Result<OwnedFd> {
         let fd: RawFd = argument.parse().map_err(io::Error::other)?;
         process::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC)?;
         // Safety: the descriptor is open, and the supervisor passes each one once.
         Ok(unsafe { OwnedFd::from_raw_fd(fd) })
     };
-    env::args().skip(1).map(adopt).collect()
+    env::args().skip(1).map(take_ownership).collect()
 }
 
 struct Watchdog {
@@ -111,7 +113,8 @@ impl Watchdog {
             Ok(cgroup) => (cgroup, None),
             Err(error) => (None, Some(error.to_string())),
         };
-        // Entering takes many milliseconds, so it is done before the grant. What a hook starts must stay outside.
+        // `Cgroup::create` has entered the cgroup before the grant, because entering is slow. Leave it again
+        // if there is a hook, whose processes must stay outside.
         if let (Some(cgroup), Some(_)) = (&mut cgroup, &service.on_active) {
             cgroup.leave()?;
         }
@@ -150,7 +153,7 @@ impl Watchdog {
         };
         self.channel.send(&Report::Stopping(cause.clone()));
         if self.group.is_none() {
-            // Whatever runs now was started by a hook, and is for the standby hook to stop.
+            // Whatever runs now was started by a hook, and the standby hook must stop it.
             let _ = self.children.spare_existing();
         } else if !matches!(cause, Cause::Exited(_)) {
             self.stop_gracefully().await;
@@ -290,7 +293,7 @@ impl Watchdog {
         let wake = self.announcement.map_or(limit, |(time, _)| time.min(limit));
         tokio::select! {
             biased;
-            order = self.channel.receive::<Order>(), if !self.is_orphaned => self.obey(order),
+            order = self.channel.receive::<Order>(), if !self.is_orphaned => self.handle_order(order),
             _ = self.child_exits.recv() => {}
             () = self.timer.sleep_until(wake) => {}
         }
@@ -309,7 +312,7 @@ impl Watchdog {
 
     /// Extends the lifetime of the addresses, and restores any that another program has removed.
     fn renew_addresses(&mut self) -> Result<(), String> {
-        // Without an announcement, the addresses were never added or the stop is overdue.
+        // If no announcement is scheduled, the addresses were never added or the stop is overdue.
         let was_assigned = self.announcement.is_some();
         let missing = address::add(&self.service, self.deadline.remaining())?;
         match missing.filter(|_| was_assigned) {
@@ -326,7 +329,7 @@ impl Watchdog {
         Ok(())
     }
 
-    fn obey(&mut self, order: Option<Order>) {
+    fn handle_order(&mut self, order: Option<Order>) {
         match order {
             Some(Order::Extend { deadline }) => {
                 self.deadline = self.deadline.max(deadline);

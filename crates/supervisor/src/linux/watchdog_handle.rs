@@ -1,4 +1,4 @@
-//! The supervisor's side of a watchdog process.
+//! The supervisor's handle to its watchdog, the child process that starts and stops the service.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -51,7 +51,7 @@ impl WatchdogHandle {
         let channel = Channel::new(ours)?;
         let mut fds = vec![theirs.as_raw_fd()];
         fds.extend(locks.iter().map(AsRawFd::as_raw_fd));
-        // This path is our own version even after an upgrade has replaced the file.
+        // This path is the running binary, even after an upgrade has replaced the file.
         let mut command = command::without_login("/proc/self/exe");
         command.arg0(WATCHDOG_NAME).args(fds.iter().map(RawFd::to_string));
         own_session(&mut command, fds);

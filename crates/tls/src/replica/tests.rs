@@ -66,7 +66,7 @@ fn invalid_file_content_is_reported_in_one_line() {
             "holds no certificate",
         ),
         (
-            "the key instead",
+            "a key in place of the certificate",
             |paths| &paths.cert,
             valid.key.clone().into_bytes(),
             "holds no certificate",
@@ -90,7 +90,7 @@ fn invalid_file_content_is_reported_in_one_line() {
             "CERT cannot be used: invalid peer certificate: BadEncoding",
         ),
         (
-            "of another key",
+            "a certificate for another key",
             |paths| &paths.cert,
             issue(|wanted| wanted),
             "private key KEY does not match the certificate CERT",
@@ -126,7 +126,7 @@ fn invalid_file_content_is_reported_in_one_line() {
             "private key KEY holds no private key",
         ),
         (
-            "the certificate instead",
+            "a certificate in place of the key",
             |paths| &paths.key,
             valid.cert.clone().into_bytes(),
             "holds no private key",
@@ -138,7 +138,7 @@ fn invalid_file_content_is_reported_in_one_line() {
             "private key KEY is encrypted with a passphrase",
         ),
         (
-            "of another certificate",
+            "the key of another certificate",
             |paths| &paths.key,
             valid.key.clone().into_bytes(),
             "private key KEY does not match",
@@ -162,7 +162,7 @@ fn invalid_file_content_is_reported_in_one_line() {
             "CA CA cannot be used",
         ),
         (
-            "another",
+            "another cluster's CA",
             |paths| &paths.ca,
             other.into_bytes(),
             "would be rejected by the other replicas; have the CA in CA sign it",
@@ -279,7 +279,7 @@ fn a_chain_in_any_order_loads_also_in_one_file_with_its_key() {
 fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let files = files(&Authority::new("ca").write(directory.path(), &CertificateOptions::LOOPBACK));
-    // What `openssl req -x509` makes: a self-signed CA certificate.
+    // A self-signed CA certificate, like the one that `openssl req -x509` creates.
     let key = rcgen::KeyPair::generate().expect("a key");
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a host");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -324,7 +324,7 @@ fn handshake(
     let mut config = match identity {
         Some(identity) => {
             let cert = read(&identity.cert);
-            let chain = CertificateDer::pem_slice_iter(&cert).map(|one| one.expect("a certificate"));
+            let chain = CertificateDer::pem_slice_iter(&cert).map(|parsed| parsed.expect("a certificate"));
             let key = PrivateKeyDer::from_pem_slice(&read(&identity.key)).expect("a key");
             config
                 .with_client_auth_cert(chain.collect(), key)
@@ -368,13 +368,13 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
         client_ca: Some(paths.ca.clone()),
         ..files(&paths)
     };
-    let [open, mutual] = [files(&paths), mutual].map(|files| {
+    let [no_client_ca, mutual] = [files(&paths), mutual].map(|files| {
         ReplicaTls::load(&files, ["127.0.0.1:1"])
             .expect("good files")
             .0
             .current()
     });
-    let (v2, v3) = (
+    let (tls12, tls13) = (
         Ok(Some(ProtocolVersion::TLSv1_2)),
         Ok(Some(ProtocolVersion::TLSv1_3)),
     );
@@ -382,21 +382,21 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
     let no_certificate = Err(rustls::Error::NoCertificatesPresented);
     let tls12_rejected = PeerIncompatible::Tls12NotOfferedOrEnabled;
     let cases = [
-        ("a client", &open.clients, &TLS13, None, v3.clone()),
-        ("a TLS 1.2 client", &open.clients, &TLS12, None, v2.clone()),
+        ("a client", &no_client_ca.clients, &TLS13, None, tls13.clone()),
+        ("a TLS 1.2 client", &no_client_ca.clients, &TLS12, None, tls12.clone()),
         (
             "a client with a certificate",
             &mutual.clients,
             &TLS13,
             identity,
-            v3.clone(),
+            tls13.clone(),
         ),
         (
             "a TLS 1.2 client with a certificate",
             &mutual.clients,
             &TLS12,
             identity,
-            v2,
+            tls12,
         ),
         (
             "a client without a certificate",
@@ -412,10 +412,10 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
             None,
             no_certificate,
         ),
-        ("a replica", &open.replicas, &TLS13, identity, v3),
+        ("a replica", &no_client_ca.replicas, &TLS13, identity, tls13),
         (
             "a TLS 1.2 replica",
-            &open.replicas,
+            &no_client_ca.replicas,
             &TLS12,
             identity,
             Err(tls12_rejected.into()),
@@ -436,13 +436,13 @@ fn the_client_port_alone_takes_a_server_certificate_and_restricts_tls_12() {
     let server = Authority::new("servers").write(&directory.path().join("server"), &server_only);
     let client =
         Authority::new("clients").write(&directory.path().join("client"), &CertificateOptions::LOOPBACK);
-    let open = || ClientPortSettings::new(&server.cert, &server.key);
-    let only = |suite: &str| open().tls12_cipher_suites([suite.to_owned()]);
+    let no_client_ca = || ClientPortSettings::new(&server.cert, &server.key);
+    let only = |suite: &str| no_client_ca().tls12_cipher_suites([suite.to_owned()]);
     let cases = [
-        (open(), &TLS12, None, true),
-        (open().client_ca(&client.ca), &TLS13, Some(&client), true),
-        (open().client_ca(&client.ca), &TLS13, None, false),
-        (open().client_ca(&server.ca), &TLS13, Some(&client), false),
+        (no_client_ca(), &TLS12, None, true),
+        (no_client_ca().client_ca(&client.ca), &TLS13, Some(&client), true),
+        (no_client_ca().client_ca(&client.ca), &TLS13, None, false),
+        (no_client_ca().client_ca(&server.ca), &TLS13, Some(&client), false),
         (
             only("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"),
             &TLS12,
@@ -451,8 +451,8 @@ fn the_client_port_alone_takes_a_server_certificate_and_restricts_tls_12() {
         ),
         // The certificate has an ECDSA key.
         (only("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"), &TLS12, None, false),
-        (open().tls12_cipher_suites([]), &TLS12, None, false),
-        (open().tls12_cipher_suites([]), &TLS13, None, true),
+        (no_client_ca().tls12_cipher_suites([]), &TLS12, None, false),
+        (no_client_ca().tls12_cipher_suites([]), &TLS13, None, true),
     ];
     for (settings, version, identity, want) in cases {
         let config = ClientPortTls::load(&settings).expect("good files").current();

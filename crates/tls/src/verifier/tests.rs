@@ -96,7 +96,7 @@ fn a_certificate_that_is_marked_as_a_ca_needs_its_issuer_dates_name_and_purpose(
 }
 
 #[test]
-fn a_version_1_certificate_is_a_client_while_it_is_valid_and_unchanged() {
+fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchanged() {
     let cert = CertificateDer::from_pem_slice(VERSION_1.as_bytes()).unwrap();
     let ca = &VERSION_1[VERSION_1.rfind("-----BEGIN").unwrap()..];
     let year = |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
@@ -143,7 +143,7 @@ fn a_p521_key_signs_certificates_and_handshakes() {
     let scheme = SignatureScheme::ECDSA_NISTP521_SHA512;
     let signature = key.choose_scheme(&[scheme]).unwrap().sign(b"message").unwrap();
     let mut mapping = provider().signature_verification_algorithms.mapping.iter();
-    let (_, algorithms) = mapping.find(|(one, _)| *one == scheme).unwrap();
+    let (_, algorithms) = mapping.find(|(candidate, _)| *candidate == scheme).unwrap();
     assert!(certificate.has_signed(algorithms, b"message", &signature));
     assert!(!certificate.has_signed(algorithms, b"another", &signature));
 }
@@ -158,10 +158,10 @@ fn every_ecdsa_scheme_has_a_verifier_for_p521_keys() {
         (SignatureScheme::ECDSA_NISTP384_SHA384, ECDSA_P384),
         (SignatureScheme::ECDSA_NISTP521_SHA512, ECDSA_P521),
     ] {
-        let (_, algorithms) = mapping.iter().find(|(one, _)| *one == scheme).unwrap();
+        let (_, algorithms) = mapping.iter().find(|(candidate, _)| *candidate == scheme).unwrap();
         let (first, last) = (algorithms[0], algorithms[algorithms.len() - 1]);
         assert_eq!(
-            [first, last].map(|one| one.public_key_alg_id()),
+            [first, last].map(|algorithm| algorithm.public_key_alg_id()),
             [tls13_curve, ECDSA_P521]
         );
         assert_eq!(first.signature_alg_id(), last.signature_alg_id());

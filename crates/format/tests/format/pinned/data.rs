@@ -1,4 +1,4 @@
-//! Segments and channels.
+//! Pins the exact stored bytes of the messages for segments and channels.
 
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
@@ -17,7 +17,7 @@ fn binlog() -> Binlog {
 }
 
 #[test]
-fn rows() {
+fn segment_and_checkpoint_records() {
     pin(
         &SegmentRow {
             partition_id: 3,
@@ -76,7 +76,7 @@ fn saved_binlogs_and_segment_assignments() {
     let assigned = AssignedSegments {
         until_ms: 2000,
         rows: vec![AssignedRows {
-            wanted: 1,
+            wanted: 1, // The index of the request that this assignment is for.
             segment_id: 5,
             rows: 10,
         }],

@@ -1,4 +1,4 @@
-//! The stored forms of etcd's keys, leases and users.
+//! Pins the exact stored bytes of etcd's keys, leases and users.
 
 use super::*;
 
@@ -67,19 +67,19 @@ fn transactions_on_etcds_keys() {
             lease: -2,
         }),
     };
-    let before = KvBefore {
+    let previous_values = KvBefore {
         count: 1,
         rows: vec![row.clone()],
     };
-    let ranged = KvRanged {
+    let range_result = KvRanged {
         rows: vec![row],
         more: true,
         count: 9,
     };
     let kinds = [
-        kv_result::Result::Range(ranged),
-        kv_result::Result::Put(before.clone()),
-        kv_result::Result::Delete(before),
+        kv_result::Result::Range(range_result),
+        kv_result::Result::Put(previous_values.clone()),
+        kv_result::Result::Delete(previous_values),
         kv_result::Result::Txn(KvTxnResult::default()),
     ];
     let result = |kind| KvResult {
@@ -110,7 +110,7 @@ fn transactions_on_etcds_keys() {
     pin(&RevokeKvLease { lease: 7 }, "010807");
     let grants = vec![KvGrant {
         lease: 7,
-        granted: 300,
+        granted: 300, // The revision at which the lease was granted.
     }];
     pin(&ExpireKvLeases { grants }, "010a05080710ac02");
     pin(&KvLeaseRow { ttl_s: 60 }, "01083c");
@@ -131,13 +131,13 @@ fn users_and_roles() {
         key: "k".into(),
         range_end: "l".into(),
     };
-    let head = KvAuthRow {
+    let auth_settings = KvAuthRow {
         enabled: true,
         revision: 300,
         secret: "s".into(),
         enabled_at: 299,
     };
-    pin(&head, "01080110ac021a017320ab02");
+    pin(&auth_settings, "01080110ac021a017320ab02");
     let user = KvUserRow {
         no_password: true,
         password: password(),
@@ -149,14 +149,14 @@ fn users_and_roles() {
         permissions: vec![permission()],
     };
     pin(&role, "010a08080312016b1a016c");
-    let by = KvCaller {
+    let caller = KvCaller {
         user: "u".into(),
         revision: 300,
     };
-    pin(&by, "010a017510ac02");
-    let mut on_behalf = entry(Command::RevokeKvLease(RevokeKvLease { lease: 7 }));
-    on_behalf.by = Some(by);
-    pin(&on_behalf, "0108e807100122060a017510ac028202020807");
+    pin(&caller, "010a017510ac02");
+    let mut entry_with_caller = entry(Command::RevokeKvLease(RevokeKvLease { lease: 7 }));
+    entry_with_caller.by = Some(caller);
+    pin(&entry_with_caller, "0108e807100122060a017510ac028202020807");
     let changed = Answer {
         outcome: Some(Outcome::KvAuthChanged(Counted { count: 300 })),
     };

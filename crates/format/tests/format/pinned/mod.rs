@@ -37,9 +37,9 @@ fn unhex(text: &str) -> Vec<u8> {
 /// Checks that `value` in its envelope encodes to the hexadecimal bytes `want`, and decodes from them.
 fn pin<M: Message + Default + PartialEq + Debug>(value: &M, want: &str) {
     let name = std::any::type_name::<M>();
-    assert_eq!(hex(&envelope::seal(value)), want, "{name} writes other bytes");
+    assert_eq!(hex(&envelope::seal(value)), want, "{name} encodes to different bytes");
     let read: M = envelope::open(&unhex(want)).unwrap();
-    assert_eq!(&read, value, "{name} reads another value");
+    assert_eq!(&read, value, "{name} decodes to a different value");
 }
 
 fn pin_small<S: Small + PartialEq + Debug>(value: &S, want: &str) {
@@ -105,7 +105,7 @@ fn client() -> bytes::Bytes {
 }
 
 #[test]
-fn rows() {
+fn catalog_and_session_records() {
     let properties = map(&[("k", "v".to_owned())]);
     pin(&IdRow { id: 446 }, "0108be03");
     pin(
@@ -167,7 +167,7 @@ fn rows() {
 }
 
 #[test]
-fn parts_of_rows() {
+fn messages_nested_in_records() {
     pin(
         &schema(),
         "010a3708641201661a0164201628153001380140014801520b10ffffffffffffffffff0158086009680a72060a016112013172060a01621201321001",
@@ -194,7 +194,7 @@ fn entry(command: Command) -> Entry {
         stamp_ms: 1000,
         feature_level: 1,
         request: None,
-        by: None,
+        by: None, // The etcd user who made the request.
         command: Some(command),
     }
 }
@@ -320,7 +320,7 @@ fn other_commands() {
     let request = RequestId {
         client: client(),
         sequence: 5,
-        floor: 4,
+        floor: 4, // The client has the responses to all lower sequence numbers.
     };
     pin(
         &Entry {
@@ -388,7 +388,7 @@ fn timestamps() {
 
 #[test]
 fn alarms_and_pending_members() {
-    let answer = |outcome| Answer {
+    let cached_result = |outcome| Answer {
         outcome: Some(outcome),
     };
     let alarm = v1::KvAlarm { kind: 2, member: 7 };
@@ -402,7 +402,7 @@ fn alarms_and_pending_members() {
     );
     pin(&v1::KvAlarmsRow { alarms: vec![alarm] }, "010a0408021007");
     pin(
-        &answer(Outcome::KvAlarmSet(v1::KvAlarmSet { was_active: true })),
+        &cached_result(Outcome::KvAlarmSet(v1::KvAlarmSet { was_active: true })),
         "01ca02020801",
     );
 
@@ -434,7 +434,7 @@ fn alarms_and_pending_members() {
         existed: true,
     };
     pin(
-        &answer(Outcome::PendingMemberChanged(changed)),
+        &cached_result(Outcome::PendingMemberChanged(changed)),
         "01d2020408061001",
     );
 }
@@ -507,7 +507,7 @@ fn cached_results() {
 }
 
 #[test]
-fn small_values() {
+fn raft_metadata() {
     let vote = Vote {
         term: Term(3),
         node: NodeId(2),

@@ -1,4 +1,4 @@
-//! Loaded collections, query replicas and resource groups.
+//! Pins the exact stored bytes of loaded collections, query replicas and resource groups.
 
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
@@ -7,14 +7,14 @@ use quorate_format::v1::*;
 use super::{entry, pin};
 
 #[test]
-fn rows() {
+fn query_records() {
     let replica = QueryReplica {
         id: 7,
         resource_group: "g".into(),
     };
     pin(
         &LoadRow {
-            all_but: true,
+            all_but: true, // `partitions` lists the partitions that are not loaded.
             partitions: vec![3, 4],
             replicas: vec![replica],
             since_ms: 1000,
@@ -23,7 +23,7 @@ fn rows() {
     );
     pin(
         &ArrivalRow {
-            together: vec![300, 301],
+            together: vec![300, 301], // New segments that jointly replace the `replaced` segments.
             replaced: vec![7],
         },
         "010a04ac02ad02120107",

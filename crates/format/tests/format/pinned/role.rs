@@ -1,4 +1,4 @@
-//! The messages of role elections.
+//! Pins the exact stored bytes of role elections, in which candidates compete to hold a named role.
 
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
@@ -56,7 +56,7 @@ fn commands_and_their_result() {
 }
 
 #[test]
-fn rows() {
+fn role_records() {
     let role = RoleRow {
         candidates: vec![RoleCandidate {
             id: "i".into(),

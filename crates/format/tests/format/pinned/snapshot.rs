@@ -1,4 +1,4 @@
-//! The records of a snapshot.
+//! Pins the exact stored bytes of the records of a snapshot.
 
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::*;
@@ -18,7 +18,7 @@ fn snapshot_records() {
         keyspaces: vec![SnapshotKeyspace {
             keyspace: 1,
             revision: 12,
-            history_floor: 2,
+            history_floor: 2, // Where the retained history of changes begins.
         }],
     };
     pin(
@@ -48,7 +48,7 @@ fn snapshot_records() {
         key: "k".into(),
         before: None,
         after: Some(row),
-        follows: false,
+        follows: false, // If true, `before` is omitted: it is the result of the key's previous change.
     };
     pin(
         Record::Changes(SnapshotChanges {
@@ -57,7 +57,7 @@ fn snapshot_records() {
         }),
         "011a1408011210080312016b22090a0176100218032002",
     );
-    let follows = StoredChange {
+    let next_change = StoredChange {
         after: None,
         follows: true,
         ..change
@@ -65,27 +65,27 @@ fn snapshot_records() {
     pin(
         Record::Changes(SnapshotChanges {
             keyspace: 1,
-            changes: vec![follows],
+            changes: vec![next_change],
         }),
         "011a0b08011207080312016b2801",
     );
-    let known = StoredClient {
+    let stored_client = StoredClient {
         client: client(),
-        floor: 4,
+        floor: 4, // The client has the responses to all lower sequence numbers.
         last_used_ms: 7,
     };
     pin(
-        Record::Clients(SnapshotClients { clients: vec![known] }),
+        Record::Clients(SnapshotClients { clients: vec![stored_client] }),
         "0122180a160a10c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c110041807",
     );
-    let answer = StoredAnswer {
+    let cached_result = StoredAnswer {
         client: client(),
         sequence: 5,
         answer: "a".into(),
     };
     pin(
         Record::Answers(SnapshotAnswers {
-            answers: vec![answer],
+            answers: vec![cached_result],
         }),
         "012a190a170a10c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c110051a0161",
     );
