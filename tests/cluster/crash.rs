@@ -5,7 +5,9 @@ use std::time::Duration;
 use quorate_client::{SessionState, v1};
 use quorate_local::State;
 
-use crate::support::{LONG_TIMEOUT, STALL, STALL_LAN, TestCluster, kill, run_with_stable_leader, wait_for_exit};
+use crate::support::{
+    LONG_TIMEOUT, STALL, STALL_LAN, TestCluster, kill, run_with_stable_leader, wait_for_exit,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {

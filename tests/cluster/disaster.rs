@@ -10,7 +10,9 @@ use quorate_client::{Client, v1};
 use quorate_local::Process;
 use serde_json::Value;
 
-use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, content_digest, kill, terminate, until, wait_for_exit};
+use crate::support::{
+    LONG_TIMEOUT, PROGRAM, TestCluster, content_digest, kill, terminate, until, wait_for_exit,
+};
 
 fn quorate(arguments: &[&str]) -> Output {
     let mut command = Command::new(PROGRAM);

@@ -108,7 +108,10 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
     for process in forks.processes() {
         process.start().unwrap();
     }
-    let client = Client::builder(forks.seeds()).deadline(LONG_TIMEOUT).connect().unwrap();
+    let client = Client::builder(forks.seeds())
+        .deadline(LONG_TIMEOUT)
+        .connect()
+        .unwrap();
     client.ready().await.unwrap();
     until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
     forks.assert_converged().await;

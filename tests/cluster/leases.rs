@@ -111,7 +111,9 @@ impl Holder {
     async fn renew(&mut self, lease: i64) {
         let request = LeaseKeepAliveRequest { id: lease };
         self.requests.send(request).await.unwrap();
-        let response = timeout(LONG_TIMEOUT, self.responses.message()).await.expect("a response");
+        let response = timeout(LONG_TIMEOUT, self.responses.message())
+            .await
+            .expect("a response");
         let response = response.unwrap().expect("a response");
         assert_eq!((response.id, response.ttl), (lease, TTL_S));
     }

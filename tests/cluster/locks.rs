@@ -73,7 +73,11 @@ async fn waiters_keep_waiting_across_a_leader_change() {
         .await
         .unwrap()
         .into_inner();
-    let response = timeout(LONG_TIMEOUT, observed.message()).await.unwrap().unwrap().unwrap();
+    let response = timeout(LONG_TIMEOUT, observed.message())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert_eq!(response.kv.unwrap().value, "1");
 
     let leader = cluster.leader().await;
@@ -91,7 +95,11 @@ async fn waiters_keep_waiting_across_a_leader_change() {
     elections.resign(ResignRequest { leader: first }).await.unwrap();
     let elected = timeout(LONG_TIMEOUT, candidate).await.unwrap().unwrap();
     assert_eq!(elected.unwrap().into_inner().leader.unwrap().key, "e/2");
-    let response = timeout(LONG_TIMEOUT, observed.message()).await.unwrap().unwrap().unwrap();
+    let response = timeout(LONG_TIMEOUT, observed.message())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert_eq!(response.kv.unwrap().value, "2");
 
     // A waiter whose connection breaks leaves the queue.

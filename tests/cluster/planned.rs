@@ -88,7 +88,12 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
     let behind = cluster.followers().await[0];
-    let last = client.cluster().status(behind.node()).await.unwrap().last_log_index;
+    let last = client
+        .cluster()
+        .status(behind.node())
+        .await
+        .unwrap()
+        .last_log_index;
     let leader = cluster.leader().await.node();
     kill(behind).await;
     loop {

@@ -9,7 +9,11 @@ use crate::support::{LONG_TIMEOUT, TestCluster, wait_for_exit};
 async fn timestamps_increase_across_killed_and_paused_leaders() {
     let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
     let clients: Vec<Client> = (0..3)
-        .map(|_| Client::connect(cluster.seeds()).unwrap().with_deadline(LONG_TIMEOUT))
+        .map(|_| {
+            Client::connect(cluster.seeds())
+                .unwrap()
+                .with_deadline(LONG_TIMEOUT)
+        })
         .collect();
     let load = TimestampLoad::start(&clients, (0..60).map(|task| if task < 50 { 1 } else { 10_000 }));
     load.progress(2_000, LONG_TIMEOUT).await.unwrap();

@@ -147,7 +147,9 @@ impl Traffic {
         let (stop, stopped) = watch::channel(false);
         Self {
             native: cluster.load("upgrade").await,
-            etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT).await.unwrap(),
+            etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT)
+                .await
+                .unwrap(),
             etcdctl: tokio::spawn(put_with_etcdctl(cluster.seeds().join(","), stopped)),
             stop,
         }

@@ -8,7 +8,8 @@ use quorate_client::{Client, Error, v1};
 use rustix::process::Signal;
 
 use crate::support::{
-    LONG_TIMEOUT, TestCluster, binlogs, create_collection, insert, kill, log, segments, short_keepalive, until,
+    LONG_TIMEOUT, TestCluster, binlogs, create_collection, insert, kill, log, segments, short_keepalive,
+    until,
 };
 use crate::worker_process::{Worker, between, now_ns};
 

@@ -101,7 +101,8 @@ impl Generator {
             }
             45..55 => format!("DeleteRange {}", self.delete()),
             55..97 => {
-                self.error_class = [ErrorClass::Keys, ErrorClass::Leases, ErrorClass::Revisions][self.rng.random_range(0..3)];
+                self.error_class = [ErrorClass::Keys, ErrorClass::Leases, ErrorClass::Revisions]
+                    [self.rng.random_range(0..3)];
                 format!("Txn {}", self.txn(DEPTH_MAX))
             }
             _ => {

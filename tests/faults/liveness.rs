@@ -105,13 +105,17 @@ fn silent_links() {
 
 fn refused_port() {
     assert_leader_survives(&[0, 1], |leader, followers| {
-        followers.iter().map(|follower| refuse(*follower, leader)).collect()
+        followers
+            .iter()
+            .map(|follower| refuse(*follower, leader))
+            .collect()
     });
 }
 
 fn refused_links() {
     assert_leader_survives(&[0, 1], |leader, followers| {
-        followers.iter()
+        followers
+            .iter()
             .flat_map(|follower| [refuse(*follower, leader), refuse(leader, *follower)])
             .collect()
     });

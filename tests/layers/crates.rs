@@ -361,7 +361,9 @@ fn no_re_export_gets_around_the_rules() {
             {
                 let forbidden = match restricted {
                     Some((_, users)) => !users.contains(user),
-                    None => workspace.direct_deps.contains_key(&origin) && !allowed.contains(&origin.as_str()),
+                    None => {
+                        workspace.direct_deps.contains_key(&origin) && !allowed.contains(&origin.as_str())
+                    }
                 };
                 if forbidden {
                     found.insert(format!("{name} re-exports {origin} to {user}"));

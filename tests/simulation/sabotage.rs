@@ -30,7 +30,9 @@ struct Search {
 /// bug and shows that it is found.
 fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
-        Bug::NoWitnesses => Some("consensus::failover::failure_reports::tests::which_replica_may_act_and_which_campaigns"),
+        Bug::NoWitnesses => {
+            Some("consensus::failover::failure_reports::tests::which_replica_may_act_and_which_campaigns")
+        }
         Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
         Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
         Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
@@ -154,7 +156,11 @@ fn table(found: &[Search]) -> String {
             _ = writeln!(table, "| `{name}` | {description} | `{test}` | | | |");
         }
         for search in found.iter().filter(|search| search.bug == *bug) {
-            let message = search.message.as_deref().unwrap_or("**nothing**").replace('|', "/");
+            let message = search
+                .message
+                .as_deref()
+                .unwrap_or("**nothing**")
+                .replace('|', "/");
             let (seeds, took) = (search.seeds, search.took.as_secs_f64());
             _ = writeln!(
                 table,

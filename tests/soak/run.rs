@@ -190,7 +190,13 @@ async fn round(
     let etcd = EtcdLoad::start(endpoints, etcd_options, LONG_TIMEOUT).await?;
     let clients = [connect(&seeds)?, connect(&seeds)?];
     let timestamps = TimestampLoad::start(&clients, [1, 100]);
-    let data_nodes = DataNodes::start(&clients, &format!("channels{}", report.rounds), SHARDS, DATA_NODES).await?;
+    let data_nodes = DataNodes::start(
+        &clients,
+        &format!("channels{}", report.rounds),
+        SHARDS,
+        DATA_NODES,
+    )
+    .await?;
 
     for step in steps {
         for fault in &step.faults {

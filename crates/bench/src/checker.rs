@@ -47,7 +47,11 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn check(&self) -> Anomalies {
-        let listed: BTreeMap<&str, u64> = self.listed.iter().map(|(partition, id)| (partition.as_str(), *id)).collect();
+        let listed: BTreeMap<&str, u64> = self
+            .listed
+            .iter()
+            .map(|(partition, id)| (partition.as_str(), *id))
+            .collect();
         let mut returned = BTreeSet::new();
         let mut lost = 0;
         for write in &self.acked {
@@ -229,7 +233,12 @@ mod tests {
     fn key_versions_reveal_lost_and_duplicated_puts() {
         type Case<'a> = (&'a str, &'a [&'a str], &'a [(&'a str, i64)], (u64, u64));
         let cases: &[Case] = &[
-            ("every write applied once", &["a", "b"], &[("a", 1), ("b", 1)], (0, 0)),
+            (
+                "every write applied once",
+                &["a", "b"],
+                &[("a", 1), ("b", 1)],
+                (0, 0),
+            ),
             ("lost", &["a", "b"], &[("b", 1)], (1, 0)),
             ("duplicated twice", &["a"], &[("a", 3)], (0, 2)),
             (

@@ -199,7 +199,13 @@ mod tests {
             ("a stall long ago", (9_000, 9_500), 0, 10_000, true),
             ("an exit just now", (0, 0), 7_501, 10_000, false),
             ("an exit long ago", (0, 0), 7_500, 10_000, true),
-            ("an old exit and a recent stall", (9_600, 9_700), 7_000, 10_000, false),
+            (
+                "an old exit and a recent stall",
+                (9_600, 9_700),
+                7_000,
+                10_000,
+                false,
+            ),
         ];
         for (name, (from, to), ended, now, want) in cases {
             assert_eq!(

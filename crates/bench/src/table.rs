@@ -66,7 +66,10 @@ impl Report {
             "\nexcluding rounds in which the machine stalled for {STALL_MS} ms"
         );
         text.push_str(&aligned(
-            &HEADER[..7].iter().map(|&head| head.to_owned()).collect::<Vec<_>>(),
+            &HEADER[..7]
+                .iter()
+                .map(|&head| head.to_owned())
+                .collect::<Vec<_>>(),
             &rows,
         ));
     }

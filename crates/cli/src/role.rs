@@ -205,7 +205,10 @@ impl Listed for View {
             or_dash(row.holder.as_ref().map(|holder| &holder.name))
         }),
         (right("STANDBYS"), |row| {
-            let standbys = row.candidates.iter().filter(|candidate| candidate.state == "standby");
+            let standbys = row
+                .candidates
+                .iter()
+                .filter(|candidate| candidate.state == "standby");
             standbys.count().to_string()
         }),
         (right("TOKEN"), |row| {

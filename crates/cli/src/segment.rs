@@ -237,7 +237,9 @@ async fn unflushed_segments(client: &Client, flush: &v1::GetFlushStateRequest) -
     let unflushed = [State::Growing, State::Sealed, State::Flushing].into_iter();
     let request = v1::ListSegmentsRequest {
         collection_id: flush.collection_id,
-        states: unflushed.map(|state| v1::SegmentState::from(state).into()).collect(),
+        states: unflushed
+            .map(|state| v1::SegmentState::from(state).into())
+            .collect(),
         ..Default::default()
     };
     let segments = client.data().list_segments(request).await?.segments;

@@ -70,7 +70,9 @@ impl Network for HighDescriptorTcp {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?.into_std()?;
             let socket = move_to_high_fd(listener.into(), LISTENER_DESCRIPTORS);
-            Ok(Listener::new(HighDescriptorListener(TcpListener::from_std(socket.into())?)))
+            Ok(Listener::new(HighDescriptorListener(TcpListener::from_std(
+                socket.into(),
+            )?)))
         })
     }
 }
@@ -104,9 +106,15 @@ mod tests {
             .expect("the same socket listens");
         let before = dialled.as_raw_fd();
         let dialled = connection(dialled).expect("the descriptor is moved");
-        assert!(before < dialled.as_raw_fd(), "the original descriptor was {before}");
+        assert!(
+            before < dialled.as_raw_fd(),
+            "the original descriptor was {before}"
+        );
         assert!(dialled.as_raw_fd() < listener.as_raw_fd());
         let other = TcpStream::connect(address).await.expect("dialled");
-        assert!(other.as_raw_fd() < dialled.as_raw_fd(), "ordinary sockets get lower descriptors");
+        assert!(
+            other.as_raw_fd() < dialled.as_raw_fd(),
+            "ordinary sockets get lower descriptors"
+        );
     }
 }

@@ -272,7 +272,10 @@ fn a_changed_byte_is_rejected_or_gives_a_usable_state() {
             }
         }
     }
-    assert!(rejected > 100 && accepted > 100, "{rejected} rejected, {accepted} accepted");
+    assert!(
+        rejected > 100 && accepted > 100,
+        "{rejected} rejected, {accepted} accepted"
+    );
 }
 
 #[test]
@@ -343,7 +346,10 @@ fn an_export_imports_as_the_same_state() {
     let cases = [
         ("etcd 3.4", image(ETCD_3_4)),
         ("etcd 3.5", image(ETCD_3_5)),
-        ("bumped revisions", image(ETCD_3_5).with_bumped_revisions(1_000).unwrap()),
+        (
+            "bumped revisions",
+            image(ETCD_3_5).with_bumped_revisions(1_000).unwrap(),
+        ),
         ("two levels of branches", generated(300, 5_000, 0)),
         ("one leaf more than a branch holds", generated(123, 5_000, 0)),
         ("compacted in the middle", generated(1_000, 0, 200)),

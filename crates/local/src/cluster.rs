@@ -351,6 +351,9 @@ mod tests {
             matches!(&error, LocalError::Ended { name, tail, .. } if name == "a" && tail == "it is broken"),
             "{error}"
         );
-        release.await.expect("the task ends").expect("the script reads the line");
+        release
+            .await
+            .expect("the task ends")
+            .expect("the script reads the line");
     }
 }

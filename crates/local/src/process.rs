@@ -190,8 +190,7 @@ impl Process {
             .id()
             .and_then(|id| i32::try_from(id).ok())
             .and_then(Pid::from_raw);
-        let pid =
-            id.ok_or_else(|| spawn_error(std::io::Error::other("the started process has no id")))?;
+        let pid = id.ok_or_else(|| spawn_error(std::io::Error::other("the started process has no id")))?;
         let child = Arc::new(Mutex::new(child));
         *instance = Some(Instance {
             pid,

@@ -228,7 +228,9 @@ fn default_quota(memory_bytes: u64) -> u64 {
 
 fn own_member_config(config: &ReplicaConfig) -> MemberConfig {
     let own_config = config.listed.iter().find(|listed| listed.name == config.name);
-    own_config.expect("a checked list names the replica itself").clone()
+    own_config
+        .expect("a checked list names the replica itself")
+        .clone()
 }
 
 #[cfg(test)]

@@ -264,7 +264,10 @@ mod tests {
                     headers(7, PADDED | PRIORITY, &padded),
                 ]
                 .concat();
-                assert!(accepted(&input, 4).await.is_empty(), "h2 accepts unrepaired {value}");
+                assert!(
+                    accepted(&input, 4).await.is_empty(),
+                    "h2 accepts unrepaired {value}"
+                );
                 for piece in [1, 7, input.len()] {
                     let (output, is_needed) = filtered(&input, piece);
                     assert!(is_needed);

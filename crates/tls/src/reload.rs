@@ -238,7 +238,11 @@ mod tests {
         assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "third"));
 
         fs::write(&paths.key, "nothing").expect("written");
-        assert_eq!(reload(), [], "a first failure is not reported: the file may be half-written");
+        assert_eq!(
+            reload(),
+            [],
+            "a first failure is not reported: the file may be half-written"
+        );
         assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("holds no private key")));
         assert_eq!(reload(), [], "the same failure is reported only once");
         fs::remove_file(&paths.cert).expect("removed");

@@ -115,7 +115,9 @@ async fn ping(network: &dyn Network, address: &str) -> io::Result<()> {
         assert_eq!(&received, b"ping");
         Ok(())
     };
-    timeout(TEST_TIMEOUT, exchange).await.expect("the round trip finishes in time")
+    timeout(TEST_TIMEOUT, exchange)
+        .await
+        .expect("the round trip finishes in time")
 }
 
 async fn rejection_message(network: &dyn Network, address: &str) -> String {
@@ -307,7 +309,11 @@ async fn silent_client_times_out_without_blocking_others() {
     ping(&*network, &address).await.unwrap();
     let why = timeout(TEST_TIMEOUT, failures.recv()).await.unwrap().unwrap();
     assert_eq!(why.kind(), io::ErrorKind::TimedOut);
-    assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0, "the server closed the connection");
+    assert_eq!(
+        silent.read(&mut [0; 8]).await.unwrap(),
+        0,
+        "the server closed the connection"
+    );
 }
 
 #[tokio::test]

@@ -87,7 +87,11 @@ mod tests {
         };
         let memory = Memory::new(10);
         assert_eq!(memory.reserve(&segment(1, 6)), Ok(()));
-        assert_eq!(memory.reserve(&segment(1, 7)), Ok(()), "a reloaded segment replaces its old copy");
+        assert_eq!(
+            memory.reserve(&segment(1, 7)),
+            Ok(()),
+            "a reloaded segment replaces its old copy"
+        );
         let full = memory.reserve(&segment(2, 4)).expect_err("the memory is full");
         assert_eq!(full, "the segment needs 4 bytes, but only 3 of 10 are free");
         memory.release(&segment(1, 7));

@@ -8,7 +8,9 @@ use quorate_client::v1::explanation::Standing;
 use quorate_client::{Client, Error, v1};
 use tokio::time::sleep;
 
-use crate::support::{LONG_TIMEOUT, TestCluster, binlogs, create_collection, create_index, insert, segments, until};
+use crate::support::{
+    LONG_TIMEOUT, TestCluster, binlogs, create_collection, create_index, insert, segments, until,
+};
 use crate::worker_logs::reported;
 use crate::worker_process::{WorkerLog, between, now_ns};
 

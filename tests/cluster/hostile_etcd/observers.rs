@@ -105,7 +105,9 @@ impl GoodClient {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG_TIMEOUT, served).await.expect("the client makes progress");
+        timeout(LONG_TIMEOUT, served)
+            .await
+            .expect("the client makes progress");
     }
 
     /// Stops the client, and checks that none of its calls failed and that its lease still exists.

@@ -201,7 +201,10 @@ async fn no_client_becomes_the_user_of_the_proxys_certificate() {
         identity: Some((paths.cert, paths.key)),
     };
     let network = ClientTls::load(&files).unwrap().network(Arc::new(Tcp));
-    let certified = connect_lazy(&channel_endpoint(&cluster.seeds()[0], LONG_TIMEOUT).unwrap(), network);
+    let certified = connect_lazy(
+        &channel_endpoint(&cluster.seeds()[0], LONG_TIMEOUT).unwrap(),
+        network,
+    );
     KvClient::new(certified)
         .put(put("secret"))
         .await

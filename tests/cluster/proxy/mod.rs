@@ -25,7 +25,9 @@ use crate::support::{LONG_TIMEOUT, TestCluster};
 use process::Proxy;
 
 async fn replica_in_use<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
-    cluster.process_of(NodeId(proxy.replica_other_than(0).await)).unwrap()
+    cluster
+        .process_of(NodeId(proxy.replica_other_than(0).await))
+        .unwrap()
 }
 
 /// Freezes the replica that the proxy uses, and waits until the proxy has switched. The replica stays frozen.
@@ -64,7 +66,9 @@ fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
 }
 
 async fn next<T>(stream: &mut Streaming<T>) -> T {
-    let message = timeout(LONG_TIMEOUT, stream.message()).await.expect("a message arrives");
+    let message = timeout(LONG_TIMEOUT, stream.message())
+        .await
+        .expect("a message arrives");
     message.unwrap().expect("the stream stays open")
 }
 

@@ -142,7 +142,11 @@ impl WorkerProcess {
         self.has_ended.load(Ordering::Relaxed)
     }
 
-    async fn on_assign(self: Arc<Self>, assignment: &v1::Assignment, fence: Fence) -> Result<Taken, HandlerError> {
+    async fn on_assign(
+        self: Arc<Self>,
+        assignment: &v1::Assignment,
+        fence: Fence,
+    ) -> Result<Taken, HandlerError> {
         let work = assignment.work.unwrap_or_default();
         if self.has_ended() {
             return Err("the process has ended".into());

@@ -216,7 +216,11 @@ mod tests {
             ..Default::default()
         };
         let cases = [
-            ("sent before it was received", event(&[0, 0, 0, 0, 0, 0, 0, 7, 9]), 3),
+            (
+                "sent before it was received",
+                event(&[0, 0, 0, 0, 0, 0, 0, 7, 9]),
+                3,
+            ),
             ("sent after it was received", event(&[0, 0, 0, 0, 0, 0, 0, 11]), 0),
             ("no timestamp", event(b"v"), 0),
             ("no key", quorate_api::mvccpb::Event::default(), 0),

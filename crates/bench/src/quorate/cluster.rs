@@ -115,7 +115,10 @@ impl QuorateCluster {
             |status: &v1::StatusResponse| status.topology.as_ref().map_or(0, |topology| topology.term);
         let (term, node) = (
             term_of(&statuses[leader]),
-            statuses[leader].topology.as_ref().map(|topology| topology.node_id),
+            statuses[leader]
+                .topology
+                .as_ref()
+                .map(|topology| topology.node_id),
         );
         let target_index = *target_index.get_or_insert(statuses[leader].committed_index);
         for status in &statuses {

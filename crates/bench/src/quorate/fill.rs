@@ -115,7 +115,10 @@ async fn fill(
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit
             .map_err(|_| BenchError::Internal("the semaphore that limits writes was closed".to_owned()))?;
-        let response = writes.send(make_request(number)).await.map_err(BenchError::call(ACTION))?;
+        let response = writes
+            .send(make_request(number))
+            .await
+            .map_err(BenchError::call(ACTION))?;
         responses.spawn(async move {
             let result = response.await.map(drop);
             drop(permit);

@@ -79,7 +79,10 @@ impl Layout {
         });
         History {
             acked: acked.collect(),
-            failed: records.failed().map(|(sequence, _)| self.created_partition(sequence)).collect(),
+            failed: records
+                .failed()
+                .map(|(sequence, _)| self.created_partition(sequence))
+                .collect(),
             id_before: ids.0,
             id_after: ids.1,
             listed,

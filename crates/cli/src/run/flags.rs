@@ -164,16 +164,18 @@ impl CheckFlags {
     fn into_checks(self, starts_service: bool) -> Result<Vec<Check>, String> {
         let service_checks = self.check.into_iter().map(|command| (command, !starts_service));
         let host_checks = self.host_check.into_iter().map(|command| (command, true));
-        let checks = service_checks.chain(host_checks).map(|(command, is_host_check)| Check {
-            command,
-            interval: self.check_interval,
-            timeout: self.check_timeout,
-            failures: self.check_failures,
-            start_period: self.start_period,
-            successes: self.check_successes,
-            is_host_check,
-            weight: self.check_weight.filter(|_| is_host_check),
-        });
+        let checks = service_checks
+            .chain(host_checks)
+            .map(|(command, is_host_check)| Check {
+                command,
+                interval: self.check_interval,
+                timeout: self.check_timeout,
+                failures: self.check_failures,
+                start_period: self.start_period,
+                successes: self.check_successes,
+                is_host_check,
+                weight: self.check_weight.filter(|_| is_host_check),
+            });
         let checks: Vec<Check> = checks.collect();
         if self.check_weight.is_some() && checks.iter().all(|check| check.weight.is_none()) {
             return Err("--check-weight needs a check that standbys run too; use --host-check".to_owned());

@@ -116,7 +116,9 @@ fn supervisor(arguments: Arguments) -> Result<LocalBoxFuture<'static, Result<u8,
         return Ok(quorate_supervisor::run_roles(Box::new(load_all)).boxed_local());
     };
     let load = move || -> Result<Settings, String> {
-        let found = load_all()?.into_iter().find(|settings| settings.service.role == role);
+        let found = load_all()?
+            .into_iter()
+            .find(|settings| settings.service.role == role);
         found.ok_or_else(|| format!("the file of --config has no role {role:?}"))
     };
     Ok(quorate_supervisor::run(load()?, connect, Some(Box::new(load))))

@@ -160,7 +160,8 @@ async fn databases_partitions_and_aliases() {
     assert_eq!(cluster.succeeds(&collection(&["has", "novels"])), "true\n");
 
     let scope_flags = ["--collection", "books", "--database", "library"];
-    let partition = |arguments: &[&'static str]| [&["catalog", "partition"], arguments, &scope_flags].concat();
+    let partition =
+        |arguments: &[&'static str]| [&["catalog", "partition"], arguments, &scope_flags].concat();
     let id = cluster.json(&partition(&["create", "y2026"]))["partition_id"].clone();
     assert!(id.is_u64());
     let described = cluster.json(&partition(&["describe", "y2026"]));

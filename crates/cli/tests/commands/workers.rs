@@ -63,7 +63,10 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
 
     // The holder never confirms the release, so the drain times out.
     let timed_out = cluster.fails(&["workers", "drain", &holder, "--wait", "--deadline-ms", "900"]);
-    assert!(timed_out.contains("has data_channel 0 of collection"), "{timed_out}");
+    assert!(
+        timed_out.contains("has data_channel 0 of collection"),
+        "{timed_out}"
+    );
     cluster.succeeds(&["workers", "resume", &holder]);
     cluster.succeeds(&["workers", "drain", other]);
     let states = || -> Vec<String> {

@@ -259,7 +259,11 @@ fn a_list_split_over_messages_is_complete_once_a_message_has_a_revision() {
         "nothing is removed while the list is incomplete"
     );
     tracker.on_assignments(list_message(false, 3, 9));
-    assert_eq!((tracker.len(), tracker.take_work().revision), (2, 9), "collection 1 is unassigned");
+    assert_eq!(
+        (tracker.len(), tracker.take_work().revision),
+        (2, 9),
+        "collection 1 is unassigned"
+    );
 }
 
 #[test]

@@ -156,7 +156,11 @@ fn updates_are_published_together_and_old_views_do_not_change() {
     };
     let before = handle.view();
     views.add_pending(vec![update(false, 9, vec![segment(5, ProtoPlace::Node, 2)], &[])]);
-    assert_eq!(describe(&handle.view()), "5 here", "a pending update is not visible");
+    assert_eq!(
+        describe(&handle.view()),
+        "5 here",
+        "a pending update is not visible"
+    );
     views.add_pending(vec![update(
         false,
         9,
@@ -171,5 +175,8 @@ fn updates_are_published_together_and_old_views_do_not_change() {
     views.publish(|_| true);
     assert_eq!(describe(&handle.view()), "5 at 2a, 6 grows");
     views.publish(|_| false);
-    assert!(handle.view.has_changed().is_err(), "the worker no longer leads the shard");
+    assert!(
+        handle.view.has_changed().is_err(),
+        "the worker no longer leads the shard"
+    );
 }

@@ -175,7 +175,11 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             "",
         ),
         ("loaded", vec![new(load(7, &[31, 32]))], " | "),
-        ("q1 leads shard 0", vec![new(leads(1, shard_0, false))], "31:q1 | "),
+        (
+            "q1 leads shard 0",
+            vec![new(leads(1, shard_0, false))],
+            "31:q1 | ",
+        ),
         (
             "q1 leads both shards, and q2 leads before its session is known",
             vec![new(leads(1, shard_1, false)), new(leads(2, (32, 1), false))],

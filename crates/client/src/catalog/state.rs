@@ -88,9 +88,21 @@ mod tests {
         let steps: Vec<(&str, Vec<WatchItem>, Option<u64>, Option<u64>, &[u64])> = vec![
             ("nothing yet", vec![], None, None, &[]),
             ("half of the initial state", vec![collection(1)], None, None, &[]),
-            ("the rest of the initial state", vec![collection(2)], Some(5), Some(5), &[1, 2]),
+            (
+                "the rest of the initial state",
+                vec![collection(2)],
+                Some(5),
+                Some(5),
+                &[1, 2],
+            ),
             ("a change", vec![collection(3)], Some(6), Some(6), &[1, 2, 3]),
-            ("a newer revision without events", vec![], Some(8), Some(8), &[1, 2, 3]),
+            (
+                "a newer revision without events",
+                vec![],
+                Some(8),
+                Some(8),
+                &[1, 2, 3],
+            ),
             (
                 "the history was compacted",
                 vec![WatchItem::Reset, collection(2)],

@@ -51,8 +51,16 @@ mod tests {
         type Steps = &'static [(u64, u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("settled in order", 3, &[(1, 2, 1), (2, 3, 1), (3, 4, 1)]),
-            ("the oldest is settled last", 3, &[(3, 1, 0), (2, 1, 0), (1, 4, 3)]),
-            ("the middle number is settled first", 3, &[(2, 1, 0), (1, 3, 2), (3, 4, 1)]),
+            (
+                "the oldest is settled last",
+                3,
+                &[(3, 1, 0), (2, 1, 0), (1, 4, 3)],
+            ),
+            (
+                "the middle number is settled first",
+                3,
+                &[(2, 1, 0), (1, 3, 2), (3, 4, 1)],
+            ),
             (
                 "settling twice has no effect",
                 2,

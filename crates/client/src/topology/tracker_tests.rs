@@ -209,7 +209,11 @@ fn only_the_first_cluster_that_responds_is_accepted() {
     foreign.cluster = Some(ClusterId(2));
     assert!(!tracker.on_report("n2:1", foreign));
     assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(1)));
-    assert_eq!(tracker.responder_at("n2:1"), None, "the foreign replica gets no requests");
+    assert_eq!(
+        tracker.responder_at("n2:1"),
+        None,
+        "the foreign replica gets no requests"
+    );
     assert!(
         tracker
             .describe()

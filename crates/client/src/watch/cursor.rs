@@ -26,7 +26,9 @@ enum Phase {
     },
     /// Changes are being delivered, starting at revision `next`. It is 0 until the first message reports the
     /// current revision.
-    Changes { next: u64 },
+    Changes {
+        next: u64,
+    },
     Ended,
 }
 

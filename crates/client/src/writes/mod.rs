@@ -198,7 +198,9 @@ impl Writes {
                 queued.ids_used += 1;
                 queued.request_id = self.handle.core().request_ids.next_id(deadline).await?;
             }
-            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_) if in_doubt => {
+            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
+                if in_doubt =>
+            {
                 return Err(Error::Unavailable {
                     outcome: Outcome::Unknown,
                     why: format!(

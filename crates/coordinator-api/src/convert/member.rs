@@ -108,7 +108,11 @@ mod tests {
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let many: Vec<u64> = (1..=65).collect();
         let cases = [
-            ("both lists", request(&[4, 5, 4], &[1]), Ok((&[4, 5][..], &[1][..]))),
+            (
+                "both lists",
+                request(&[4, 5, 4], &[1]),
+                Ok((&[4, 5][..], &[1][..])),
+            ),
             ("only promote", request(&[4], &[]), Ok((&[4], &[]))),
             ("no nodes", request(&[], &[]), Err("promote")),
             ("a node in both lists", request(&[4], &[4]), Err("remove")),

@@ -125,9 +125,27 @@ mod tests {
                 (50, ""),
             ),
             ("the requested page size", 300, page(9, ""), usize::MAX, (9, "9")),
-            ("the page ends at the last row", 9, page(9, ""), usize::MAX, (9, "")),
-            ("continued from a token", 300, page(9, "200"), usize::MAX, (9, "209")),
-            ("the byte limit ends the page", 300, page(100, ""), 12 * 10, (16, "16")),
+            (
+                "the page ends at the last row",
+                9,
+                page(9, ""),
+                usize::MAX,
+                (9, ""),
+            ),
+            (
+                "continued from a token",
+                300,
+                page(9, "200"),
+                usize::MAX,
+                (9, "209"),
+            ),
+            (
+                "the byte limit ends the page",
+                300,
+                page(100, ""),
+                12 * 10,
+                (16, "16"),
+            ),
             ("a single step is never cut", 300, page(100, ""), 1, (8, "8")),
         ];
         for (case, count, page, bytes_max, want) in cases {

@@ -176,7 +176,11 @@ mod tests {
             let set = applied.change_set.expect("a change");
             let all = watch_options(&v1::WatchRequest::default()).expect("well-formed");
             let got: Vec<v1::Event> = events(&set, &all).collect();
-            assert_eq!(got.len(), 1, "the database yields an event, but its name index does not");
+            assert_eq!(
+                got.len(),
+                1,
+                "the database yields an event, but its name index does not"
+            );
             assert_eq!(
                 (got[0].revision, got[0].kind()),
                 (set.revision.0, v1::ResourceKind::Database)

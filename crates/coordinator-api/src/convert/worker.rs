@@ -86,7 +86,10 @@ pub(crate) fn explain_response(
     let (waiting, first_waiting) =
         whole_collection.map_or((0, None), |work| waiting(image, work.collection()));
     Ok(v1::ExplainResponse {
-        explanations: explained.into_iter().map(|item| explanation(image, item)).collect(),
+        explanations: explained
+            .into_iter()
+            .map(|item| explanation(image, item))
+            .collect(),
         position: position(image),
         waiting,
         first_waiting: first_waiting.map(work),

@@ -34,7 +34,9 @@ impl Snapshots {
 
     async fn begin(&self, deadline: tokio::time::Instant) -> Result<BackupStream, Unavailable> {
         let overloaded = |_| Unavailable::Overloaded { what: "backups" };
-        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(overloaded)?;
+        let permit = Arc::clone(&self.permits)
+            .try_acquire_owned()
+            .map_err(overloaded)?;
         let backup = self.context.replica().backup(deadline).await?;
         Ok(BackupStream {
             summary: Some(summary(&backup)),

@@ -194,7 +194,9 @@ impl ChangeWatch {
 
 fn cancelled(why: Cancelled) -> v1::WatchResponse {
     let compacted_below = match why {
-        Cancelled::Compacted { floor: oldest_retained } => oldest_retained.0,
+        Cancelled::Compacted {
+            floor: oldest_retained,
+        } => oldest_retained.0,
         Cancelled::Stopped => 0,
     };
     let cancelled = v1::WatchCancelled {

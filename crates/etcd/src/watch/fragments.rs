@@ -76,7 +76,11 @@ mod tests {
             ("no events", &[], &[0]),
             ("one oversized event", &[5_000], &[1]),
             ("two events per fragment", &[400, 400, 400, 400, 400], &[2, 2, 1]),
-            ("a large event among small events", &[10, 5_000, 10, 10], &[1, 1, 2]),
+            (
+                "a large event among small events",
+                &[10, 5_000, 10, 10],
+                &[1, 1, 2],
+            ),
             ("two large events", &[5_000, 5_000], &[1, 1]),
             ("many tiny events", &[1; 200], &[58, 56, 54, 32]),
         ];

@@ -96,7 +96,11 @@ fn an_unsynced_watch_catches_up_without_a_gap_or_a_duplicate() {
     assert_eq!(unsynced_ids(&watches, 3, &["a"]), [1]);
     assert_eq!(unsynced_ids(&watches, 5, &["a"]), [1, 2]);
     watches.advance_unsynced(Revision(5), false);
-    assert_eq!(synced_ids(&mut watches, 6, &["a"]), [0; 0], "watches are unsynced");
+    assert_eq!(
+        synced_ids(&mut watches, 6, &["a"]),
+        [0; 0],
+        "watches are unsynced"
+    );
     assert_eq!(unsynced_ids(&watches, 5, &["a"]), [0; 0], "already delivered");
     // Read the last page, up to revision 8.
     watches.advance_unsynced(Revision(8), true);

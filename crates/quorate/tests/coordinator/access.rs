@@ -18,7 +18,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, with_timeout, trailer};
+use crate::cluster::{Cluster, trailer, with_timeout};
 use crate::login::enable_auth;
 
 /// Who may call an RPC.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_api::v1;
 use quorate_client::{Catalog, CatalogCollection, Client, Worker};
 
-use crate::cluster::{Cluster, collection, with_timeout, until};
+use crate::cluster::{Cluster, collection, until, with_timeout};
 
 async fn query_node(client: &Client, name: &str) -> Worker {
     let worker = Worker::builder(client, v1::WorkerKind::QueryNode, name, format!("{name}:21123"));

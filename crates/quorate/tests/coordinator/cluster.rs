@@ -253,7 +253,10 @@ impl Cluster {
     /// Tries to transfer leadership to this replica, and returns the new leader's number.
     pub(crate) async fn transfer_to(&self, to: usize) -> usize {
         let leader = self.at(self.leader().await).replica();
-        let (node, deadline) = (quorate_types::NodeId(self.node(to)), Instant::now() + LONG_TIMEOUT);
+        let (node, deadline) = (
+            quorate_types::NodeId(self.node(to)),
+            Instant::now() + LONG_TIMEOUT,
+        );
         leader.transfer_leadership(Some(node), deadline).await.unwrap();
         self.leader().await
     }
@@ -294,7 +297,9 @@ pub(crate) async fn until_true(what: &str, condition: impl Fn() -> bool) {
 
 /// Awaits a future, and panics after [`LONG_TIMEOUT`].
 pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    timeout(LONG_TIMEOUT, future).await.expect("the future completes in time")
+    timeout(LONG_TIMEOUT, future)
+        .await
+        .expect("the future completes in time")
 }
 
 /// Awaits a gRPC call that must succeed within [`LONG_TIMEOUT`], and returns its response.
@@ -304,7 +309,10 @@ pub(crate) async fn rpc<T>(call: impl Future<Output = Result<Response<T>, Status
 
 /// The next message of a stream, which must arrive within [`LONG_TIMEOUT`].
 pub(crate) async fn receive<T>(stream: &mut Streaming<T>) -> T {
-    with_timeout(stream.message()).await.unwrap().expect("the stream is open")
+    with_timeout(stream.message())
+        .await
+        .unwrap()
+        .expect("the stream is open")
 }
 
 pub(crate) fn request_stream<T>(capacity: usize) -> (mpsc::Sender<T>, impl stream::Stream<Item = T>) {

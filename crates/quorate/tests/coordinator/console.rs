@@ -253,7 +253,10 @@ async fn the_cost_grows_neither_with_workers_nor_with_browsers() {
     }
     let view = browsers.join_all().await.concat();
     let build_times: BTreeSet<_> = view.iter().map(|view| view["now_unix_ms"].as_u64()).collect();
-    assert!(build_times.len() as u64 <= began.elapsed().as_secs() + 1, "{build_times:?}");
+    assert!(
+        build_times.len() as u64 <= began.elapsed().as_secs() + 1,
+        "{build_times:?}"
+    );
     assert_eq!(view[0]["workers"]["total"], 60);
     assert_eq!(list(&view[0]["workers"]["rows"]).len(), 50);
     cluster.stop().await;

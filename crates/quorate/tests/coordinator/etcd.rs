@@ -47,7 +47,9 @@ async fn a_put_at_one_replica_is_read_at_all_replicas() {
     let mut last = 1;
     for writer in 0..3 {
         let value = format!("by {writer}");
-        let written = with_timeout(clients[writer].put(put("k", value.clone()))).await.unwrap();
+        let written = with_timeout(clients[writer].put(put("k", value.clone())))
+            .await
+            .unwrap();
         let written = header(written.into_inner().header);
         last += 1;
         assert_eq!(

@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, with_timeout, until};
+use crate::cluster::{Cluster, rpc, until, with_timeout};
 use crate::etcd;
 use crate::login::with_token;
 
@@ -125,7 +125,10 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
         rpc(auth.user_revoke_role(with_token(&root, revoke))).await;
         for other in (0..3).rev() {
             assert_eq!(clients.put(other, &alice).await, Err(Code::PermissionDenied));
-            assert_eq!(clients.get(other, &alice, false).await, Err(Code::PermissionDenied));
+            assert_eq!(
+                clients.get(other, &alice, false).await,
+                Err(Code::PermissionDenied)
+            );
         }
         let grant = AuthUserGrantRoleRequest {
             user: "alice".to_owned(),

@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, with_timeout, until};
+use crate::cluster::{Cluster, rpc, until, with_timeout};
 use crate::etcd;
 
 struct AdminClients {
@@ -74,7 +74,9 @@ async fn members_status_and_hashes_agree_at_every_replica() {
         assert_eq!(members.len(), 3);
 
         let maintenance = &mut clients.maintenance[at];
-        let alarms = with_timeout(maintenance.alarm(AlarmRequest::default())).await.unwrap();
+        let alarms = with_timeout(maintenance.alarm(AlarmRequest::default()))
+            .await
+            .unwrap();
         let header = alarms.into_inner().header.unwrap();
         assert_eq!((header.revision, header.member_id), (6, cluster.node(at)));
         let status = rpc(maintenance.status(StatusRequest {})).await;
@@ -180,7 +182,9 @@ async fn a_leader_is_removed_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     until("all replicas are connected", || async {
-        let mut peers = cluster.running().flat_map(|member| member.replica().status().peers);
+        let mut peers = cluster
+            .running()
+            .flat_map(|member| member.replica().status().peers);
         peers.all(|peer| peer.linked).then_some(())
     })
     .await;

@@ -53,7 +53,9 @@ impl Running {
             }
             panic!("the program ended without printing {part:?}; it printed {seen:#?}");
         };
-        timeout(LONG_TIMEOUT, found).await.expect("the line is printed in time")
+        timeout(LONG_TIMEOUT, found)
+            .await
+            .expect("the line is printed in time")
     }
 
     fn signal(&self, signal: Signal) {
@@ -62,7 +64,11 @@ impl Running {
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        timeout(LONG_TIMEOUT, self.child.wait()).await.unwrap().unwrap().code()
+        timeout(LONG_TIMEOUT, self.child.wait())
+            .await
+            .unwrap()
+            .unwrap()
+            .code()
     }
 }
 

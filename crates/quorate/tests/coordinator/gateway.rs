@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, with_timeout, until};
+use crate::cluster::{Cluster, until, with_timeout};
 use crate::etcd;
 use crate::http::{get, send_request};
 
@@ -48,7 +48,11 @@ impl Stream {
 
     async fn line(&mut self) -> String {
         let mut line = String::new();
-        assert_ne!(with_timeout(self.0.read_line(&mut line)).await.unwrap(), 0, "the stream was closed");
+        assert_ne!(
+            with_timeout(self.0.read_line(&mut line)).await.unwrap(),
+            0,
+            "the stream was closed"
+        );
         line
     }
 

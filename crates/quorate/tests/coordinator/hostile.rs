@@ -15,7 +15,8 @@ use tonic::codegen::http::{Method, Request, uri::PathAndQuery};
 use tonic::{Code, Status};
 
 use crate::cluster::{
-    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, with_timeout, trailer, until_true,
+    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, trailer, until_true,
+    with_timeout,
 };
 use crate::http;
 
@@ -170,7 +171,11 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
     let mut root = RootClient::new(cluster.channel(0));
     assert_still_serving(&cluster, "after_bodies").await;
     let listed = rpc(root.list_databases(v1::ListDatabasesRequest::default())).await;
-    assert_eq!(listed.databases.len(), 2, "only `default` and `after_bodies` exist");
+    assert_eq!(
+        listed.databases.len(),
+        2,
+        "only `default` and `after_bodies` exist"
+    );
     cluster.stop().await;
 }
 

@@ -7,7 +7,7 @@ use quorate_api::v1::watch_client::WatchClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, receive, rpc, with_timeout, until};
+use crate::cluster::{Cluster, receive, rpc, until, with_timeout};
 
 pub(crate) struct Page {
     pub(crate) code: u16,

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
 use quorate_api::v1;
 
-use crate::cluster::{Cluster, rpc, with_timeout, until, until_true};
+use crate::cluster::{Cluster, rpc, until, until_true, with_timeout};
 use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
 
 pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
@@ -130,6 +130,9 @@ async fn with_authentication_a_wiped_replica_rejoins_only_at_its_old_address() {
 
     cluster.members[2] = old;
     cluster.start_joining(2).await;
-    assert!(joined(&cluster, 2).await > 3, "the replica must get a new node id");
+    assert!(
+        joined(&cluster, 2).await > 3,
+        "the replica must get a new node id"
+    );
     cluster.stop().await;
 }

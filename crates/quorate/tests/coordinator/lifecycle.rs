@@ -14,7 +14,9 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tonic::Request;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, ReservedPorts, database, receive, rpc, with_timeout, trailer, until};
+use crate::cluster::{
+    Cluster, LONG_TIMEOUT, ReservedPorts, database, receive, rpc, trailer, until, with_timeout,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_survives_a_restart() {
@@ -182,7 +184,10 @@ async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
     let began = Instant::now();
     cluster.stop_one(2).await;
     assert!(began.elapsed() < LONG_TIMEOUT / 2, "the drain is bounded");
-    let status = with_timeout(held).await.unwrap().expect_err("there was no leader");
+    let status = with_timeout(held)
+        .await
+        .unwrap()
+        .expect_err("there was no leader");
     assert_ne!(trailer(&status, "quorate-outcome"), Some("refused"));
     loop {
         match with_timeout(topology.message()).await {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, with_timeout, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, until, with_timeout};
 
 pub(crate) const PASSWORD: &str = "secret";
 

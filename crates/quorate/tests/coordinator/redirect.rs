@@ -13,7 +13,7 @@ use quorate_api::v1::writes_client::WritesClient;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, collection, database, receive, rpc, with_timeout, trailer};
+use crate::cluster::{Cluster, LONG_TIMEOUT, collection, database, receive, rpc, trailer, with_timeout};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_names_the_leader_for_every_kind_of_call() {
@@ -88,7 +88,10 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
             "a write stream",
             writes.write(stream::iter([write])).await.map(drop),
         ),
-        ("a session's stream", with_timeout(stream.message()).await.map(drop)),
+        (
+            "a session's stream",
+            with_timeout(stream.message()).await.map(drop),
+        ),
     ];
     let address = cluster.members[leader].client_address.as_str();
     let node = cluster.node(leader).to_string();
@@ -237,7 +240,10 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
         .create_database(request)
         .await
         .expect_err("there is no leader");
-    assert!(began.elapsed() >= call_timeout / 2, "the call must wait for a leader");
+    assert!(
+        began.elapsed() >= call_timeout / 2,
+        "the call must wait for a leader"
+    );
     let outcome = trailer(&status, "quorate-outcome").expect("the outcome is reported");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(["not-executed", "unknown"].contains(&outcome), "{outcome}");
@@ -261,7 +267,10 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
     match with_timeout(held).await.unwrap() {
         Ok(created) => assert!(created.into_inner().collection_id > 0),
         Err(status) => {
-            let seen: Vec<_> = cluster.running().map(|member| member.replica().status()).collect();
+            let seen: Vec<_> = cluster
+                .running()
+                .map(|member| member.replica().status())
+                .collect();
             let address = trailer(&status, "quorate-leader-address");
             let address = address.unwrap_or_else(|| panic!("no redirect: {status:?}; {seen:#?}"));
             assert_eq!(address, cluster.members[other].client_address);

@@ -7,7 +7,7 @@ use quorate_api::v1;
 use quorate_client::{Candidate, Client, Credentials, Error, Grant, RoleState};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, with_timeout, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, until, with_timeout};
 use crate::http::get;
 use crate::login::{PASSWORD, enable_auth};
 
@@ -137,7 +137,11 @@ async fn a_successor_waits_for_the_deadline_of_a_dead_holder_while_leaders_keep_
     let mut last = dead.state();
     drop(dead);
     let is_lost = |state: &RoleState| matches!(state, RoleState::Lost(_));
-    let grant = with_timeout(last.wait_for(is_lost)).await.unwrap().grant().unwrap();
+    let grant = with_timeout(last.wait_for(is_lost))
+        .await
+        .unwrap()
+        .grant()
+        .unwrap();
 
     let restarted = join(&client, "a", 1).await;
     let granted = async { (wait_active(&restarted).await, Instant::now()) };
@@ -198,7 +202,10 @@ async fn a_restored_cluster_waits_out_a_grant_that_its_backup_lacks() {
     cluster.settled().await;
     let directory = tempfile::tempdir().unwrap();
     let (path, data) = (directory.path().join("backup"), directory.path().join("data"));
-    let backup = cluster.at(0).replica().backup(tokio::time::Instant::now() + LONG_TIMEOUT);
+    let backup = cluster
+        .at(0)
+        .replica()
+        .backup(tokio::time::Instant::now() + LONG_TIMEOUT);
     std::fs::write(&path, backup.await.unwrap().flatten().collect::<Vec<u8>>()).unwrap();
     let a = join(&cluster.client(), "a", 1).await;
     wait_active(&a).await;
@@ -227,7 +234,11 @@ async fn any_user_may_campaign_and_only_root_may_transfer() {
     let client_of = |user: &str| {
         let credentials = Credentials::parse(&format!("{user}:{PASSWORD}"), None).unwrap();
         let builder = Client::builder([cluster.members[0].client_address.clone()]);
-        builder.credentials(credentials).deadline(LONG_TIMEOUT).connect().unwrap()
+        builder
+            .credentials(credentials)
+            .deadline(LONG_TIMEOUT)
+            .connect()
+            .unwrap()
     };
     let anonymous = cluster.client().roles().campaign(ROLE, "a").start().await;
     assert!(matches!(anonymous, Err(Error::Denied { .. })), "{anonymous:?}");

@@ -11,7 +11,7 @@ use quorate_client::{Client, SessionState};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, request_stream, rpc, with_timeout, trailer, until};
+use crate::cluster::{Cluster, malformed_field, request_stream, rpc, trailer, until, with_timeout};
 
 fn worker(name: &str) -> v1::Worker {
     v1::Worker {

@@ -218,7 +218,10 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     q1.wait_for_location(segment, Place::Node, "q2").await;
     q1.stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
     while !q1.receive().await {}
-    assert!(q1.released.is_empty(), "q1 must keep the segment until the new view is confirmed");
+    assert!(
+        q1.released.is_empty(),
+        "q1 must keep the segment until the new view is confirmed"
+    );
     q1.confirm_view().await;
     while q1.released.is_empty() {
         q1.receive().await;

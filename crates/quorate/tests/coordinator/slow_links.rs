@@ -187,7 +187,9 @@ async fn a_pause_ends_only_the_connection_that_the_lease_policy_tracks() {
     sleep(Duration::from_secs(8)).await;
     link.is_paused.send_replace(false);
 
-    with_timeout(strict_lease.message()).await.expect_err("the silent lease holder must be disconnected");
+    with_timeout(strict_lease.message())
+        .await
+        .expect_err("the silent lease holder must be disconnected");
     for (cluster, events) in [plain, strict].into_iter().zip(&mut watches) {
         put(&cluster, 1).await;
         assert_eq!(next_value_bytes(events).await, 1);

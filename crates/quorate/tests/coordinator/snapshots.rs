@@ -9,7 +9,7 @@ use quorate_api::v1::snapshots_client::SnapshotsClient;
 use tokio::time::Instant;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, with_timeout, trailer, until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, database, trailer, until, with_timeout};
 
 async fn save(
     cluster: &Cluster,
@@ -42,7 +42,9 @@ async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     // Two backups of one state are compared: the leader must not raise the feature level between them.
     cluster.settled().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let status = save(&cluster, follower).await.expect_err("a follower serves no backup");
+    let status = save(&cluster, follower)
+        .await
+        .expect_err("a follower serves no backup");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
     assert!(trailer(&status, "quorate-leader-address").is_some(), "{status:?}");
 

@@ -9,7 +9,9 @@ use quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, malformed_field, receive, request_stream, rpc, with_timeout, trailer};
+use crate::cluster::{
+    Cluster, LONG_TIMEOUT, malformed_field, receive, request_stream, rpc, trailer, with_timeout,
+};
 
 type TimestampsClient = v1::timestamps_client::TimestampsClient<tonic::transport::Channel>;
 

@@ -15,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, ReservedPorts, database, rpc, with_timeout, until};
+use crate::cluster::{Cluster, ReservedPorts, database, rpc, until, with_timeout};
 use crate::etcd;
 
 pub(crate) struct TestCa {

@@ -7,7 +7,9 @@ use quorate_api::{decode_status, v1};
 use tokio::sync::mpsc;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, collection, malformed_field, receive, request_stream, rpc, with_timeout, trailer};
+use crate::cluster::{
+    Cluster, collection, malformed_field, receive, request_stream, rpc, trailer, with_timeout,
+};
 
 /// Large enough for all writes of a test.
 const QUEUE_CAPACITY: usize = 4_096;

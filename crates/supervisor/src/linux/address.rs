@@ -106,7 +106,9 @@ pub(super) fn remove(service: &Service) -> Result<(), String> {
         service.vips.iter().try_for_each(|&vip| interface.remove(vip))?;
         let mut remaining = interface.list()?;
         remaining.retain(|item| is_vip(service, item));
-        remaining.iter().try_for_each(|item| interface.remove(item.address))
+        remaining
+            .iter()
+            .try_for_each(|item| interface.remove(item.address))
     });
     match removed {
         Err(error) if error.raw_os_error() != Some(libc::ENODEV) => {

@@ -136,7 +136,9 @@ fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     own_session(&mut shell, Vec::new());
-    children.spawn(&mut shell).map_err(with_path(Path::new("/bin/sh")))?;
+    children
+        .spawn(&mut shell)
+        .map_err(with_path(Path::new("/bin/sh")))?;
     children.spare_existing()?;
     Ok(writer)
 }

@@ -231,7 +231,10 @@ pub(super) fn own_group(command: &mut Command, death_signal: Signal) {
 
 /// Makes the command inherit `fds` and start a new session, so that it does not get the signals sent to this
 /// process's group or terminal.
-#[allow(unsafe_code, reason = "the standard library cannot start a session or pass descriptors")]
+#[allow(
+    unsafe_code,
+    reason = "the standard library cannot start a session or pass descriptors"
+)]
 pub(super) fn own_session(command: &mut Command, fds: Vec<RawFd>) {
     let detach = move || {
         setsid()?;

@@ -383,7 +383,13 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
     let tls12_rejected = PeerIncompatible::Tls12NotOfferedOrEnabled;
     let cases = [
         ("a client", &no_client_ca.clients, &TLS13, None, tls13.clone()),
-        ("a TLS 1.2 client", &no_client_ca.clients, &TLS12, None, tls12.clone()),
+        (
+            "a TLS 1.2 client",
+            &no_client_ca.clients,
+            &TLS12,
+            None,
+            tls12.clone(),
+        ),
         (
             "a client with a certificate",
             &mutual.clients,

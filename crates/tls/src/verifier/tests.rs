@@ -158,7 +158,10 @@ fn every_ecdsa_scheme_has_a_verifier_for_p521_keys() {
         (SignatureScheme::ECDSA_NISTP384_SHA384, ECDSA_P384),
         (SignatureScheme::ECDSA_NISTP521_SHA512, ECDSA_P521),
     ] {
-        let (_, algorithms) = mapping.iter().find(|(candidate, _)| *candidate == scheme).unwrap();
+        let (_, algorithms) = mapping
+            .iter()
+            .find(|(candidate, _)| *candidate == scheme)
+            .unwrap();
         let (first, last) = (algorithms[0], algorithms[algorithms.len() - 1]);
         assert_eq!(
             [first, last].map(|algorithm| algorithm.public_key_alg_id()),

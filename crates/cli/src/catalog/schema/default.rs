@@ -32,7 +32,9 @@ pub(super) fn from_json(data_type: DataType, value: &Value) -> Result<DefaultVal
             Kind::FloatValue(to_f32(value).ok_or_else(|| invalid("too large for a float"))?)
         }
         Scalar::Double => Kind::DoubleValue(number(value).ok_or_else(|| invalid("not a number"))?),
-        Scalar::String => Kind::StringValue(value.as_str().ok_or_else(|| invalid("not a string"))?.to_owned()),
+        Scalar::String => {
+            Kind::StringValue(value.as_str().ok_or_else(|| invalid("not a string"))?.to_owned())
+        }
     };
     Ok(DefaultValue { kind: Some(kind) })
 }

@@ -166,7 +166,13 @@ fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
             5_000,
             Some(Action::Kill),
         ),
-        ("the leader was paused", 0, Action::Pause, 5_000, Some(Action::Pause)),
+        (
+            "the leader was paused",
+            0,
+            Action::Pause,
+            5_000,
+            Some(Action::Pause),
+        ),
         ("a follower was killed", 1, Action::Kill, 5_000, None),
         ("the leader was resumed", 0, Action::Resume, 5_000, None),
         (

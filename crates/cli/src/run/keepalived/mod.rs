@@ -50,8 +50,11 @@ struct Translator {
 
 impl Translator {
     fn translate(&mut self, statements: &[Statement]) -> String {
-        let with_keyword =
-            |keyword: &'static str| statements.iter().filter(move |statement| statement.keyword() == keyword);
+        let with_keyword = |keyword: &'static str| {
+            statements
+                .iter()
+                .filter(move |statement| statement.keyword() == keyword)
+        };
         for statement in statements {
             match statement.words()[..] {
                 ["vrrp_script", name] => self.script(name, statement),
@@ -251,8 +254,10 @@ impl Translator {
 
     /// Merges the group's instances into one role, with the first one's priority.
     fn sync_group(&mut self, group: &Statement, roles: &mut Vec<Role>) {
-        let (lists, others): (Vec<&Statement>, Vec<&Statement>) =
-            group.block.iter().partition(|statement| statement.keyword() == "group");
+        let (lists, others): (Vec<&Statement>, Vec<&Statement>) = group
+            .block
+            .iter()
+            .partition(|statement| statement.keyword() == "group");
         let entries = lists.iter().flat_map(|list| &list.block);
         let names: Vec<&String> = entries.flat_map(|entry| &entry.words).collect();
         let is_member = |role: &Role| names.contains(&&role.instances[0]);

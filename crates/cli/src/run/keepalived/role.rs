@@ -56,7 +56,11 @@ impl Role {
 
     pub(super) fn to_toml(&self) -> String {
         let table = format!("roles.{}", quoted(&self.name()));
-        let bonus: i64 = self.tracked.iter().map(|check| i64::from(check.weight.max(0))).sum();
+        let bonus: i64 = self
+            .tracked
+            .iter()
+            .map(|check| i64::from(check.weight.max(0)))
+            .sum();
         let mut lines = vec![
             format!("[{table}] # {}", self.instances.join(", ").escape_debug()),
             format!("priority = {}", i64::from(self.priority) + bonus),

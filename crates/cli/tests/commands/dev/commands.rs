@@ -32,7 +32,8 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
     dev.wait_for(&format!("replica {first} is back as follower"));
     // A replica that has just restarted may miss the transfer's timeout, and another becomes the leader.
     // Repeat the transfer until it succeeds.
-    let current_leader = |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
+    let current_leader =
+        |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
     while current_leader(&dev) != first {
         let old_leader = current_leader(&dev);
         dev.send_line(&format!("transfer {first}"));

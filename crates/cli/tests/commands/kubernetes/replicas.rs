@@ -41,7 +41,10 @@ impl Replicas {
                 let ports = &self.ports[3 * n..];
                 format!("q-{n}=127.0.0.1:{}/{}/{}", ports[0], ports[1], ports[2])
             };
-            let list: Vec<_> = (0..3).chain((ordinal >= 3).then_some(ordinal)).map(entry).collect();
+            let list: Vec<_> = (0..3)
+                .chain((ordinal >= 3).then_some(ordinal))
+                .map(entry)
+                .collect();
             let name = format!("q-{ordinal}");
             let mut command = quorate(&["serve", "--name", &name, "--replicas", &list.join(",")]);
             command.args(["--bind", "127.0.0.1", "--http", "off", "--log", "off"]);

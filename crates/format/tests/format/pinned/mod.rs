@@ -37,7 +37,11 @@ fn unhex(text: &str) -> Vec<u8> {
 /// Checks that `value` in its envelope encodes to the hexadecimal bytes `want`, and decodes from them.
 fn pin<M: Message + Default + PartialEq + Debug>(value: &M, want: &str) {
     let name = std::any::type_name::<M>();
-    assert_eq!(hex(&envelope::seal(value)), want, "{name} encodes to different bytes");
+    assert_eq!(
+        hex(&envelope::seal(value)),
+        want,
+        "{name} encodes to different bytes"
+    );
     let read: M = envelope::open(&unhex(want)).unwrap();
     assert_eq!(&read, value, "{name} decodes to a different value");
 }

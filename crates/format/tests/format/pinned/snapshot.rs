@@ -75,7 +75,9 @@ fn snapshot_records() {
         last_used_ms: 7,
     };
     pin(
-        Record::Clients(SnapshotClients { clients: vec![stored_client] }),
+        Record::Clients(SnapshotClients {
+            clients: vec![stored_client],
+        }),
         "0122180a160a10c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c110041807",
     );
     let cached_result = StoredAnswer {

@@ -3,7 +3,7 @@
 use quorate_api::v1;
 use quorate_api::v1::SegmentState;
 
-use super::{Fixture, BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, unregistered_id};
+use super::{BAD_TOKEN, Case, Fixture, TOO_LONG, UNKNOWN, invalid_token, long, many, unregistered_id};
 
 const NO_COLLECTION: &str = "there is no collection with id 999999";
 const NO_SEGMENT: &str = "there is no segment 999999 in collection";

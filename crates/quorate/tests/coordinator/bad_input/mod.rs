@@ -48,7 +48,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, with_timeout, trailer};
+use crate::cluster::{Cluster, trailer, with_timeout};
 use crate::hostile::assert_still_serving;
 use fixture::Fixture;
 

@@ -5,7 +5,7 @@ use quorate_api::v1;
 use quorate_api::v1::write_request::Write;
 use tonic::Code::{AlreadyExists, InvalidArgument};
 
-use super::{Expected, Fixture, Case, TOO_LONG, UNKNOWN, long, many, unregistered_id};
+use super::{Case, Expected, Fixture, TOO_LONG, UNKNOWN, long, many, unregistered_id};
 use crate::cluster::database;
 
 pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {

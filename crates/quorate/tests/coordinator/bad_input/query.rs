@@ -2,7 +2,7 @@
 
 use quorate_api::v1;
 
-use super::{Fixture, BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
+use super::{BAD_TOKEN, Case, Fixture, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
 const NO_PARTITION: &str = "there is no partition \"none\" in collection \"books\"";

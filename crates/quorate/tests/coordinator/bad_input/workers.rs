@@ -5,7 +5,7 @@ use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::session_closed::Why;
 use tonic::Code::InvalidArgument;
 
-use super::{Expected, Fixture, BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
+use super::{BAD_TOKEN, Case, Expected, Fixture, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 use crate::cluster::Cluster;
 use crate::sessions::{SessionStream, new_session, resume};
 
