@@ -12,7 +12,7 @@ use quorate_local::{Cluster, Plan, Process, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::{create_database, small_collection};
-use super::target::{DATABASE, Layout, Stream, row_name};
+use super::target::{DATABASE, Layout, Stream, partition_path};
 use crate::checker::Anomalies;
 use crate::error::BenchError;
 use crate::fault::LeaderFault;
@@ -205,7 +205,7 @@ impl QuorateCluster {
             let written = partitions
                 .into_iter()
                 .filter(|partition| partition.id > round.id_before);
-            listed.extend(written.map(|partition| (row_name(&collection, &partition.name), partition.id)));
+            listed.extend(written.map(|partition| (partition_path(&collection, &partition.name), partition.id)));
         }
         let anomalies = round
             .layout
