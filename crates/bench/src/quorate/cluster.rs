@@ -205,7 +205,9 @@ impl QuorateCluster {
             let written = partitions
                 .into_iter()
                 .filter(|partition| partition.id > round.id_before);
-            listed.extend(written.map(|partition| (partition_path(&collection, &partition.name), partition.id)));
+            listed.extend(
+                written.map(|partition| (partition_path(&collection, &partition.name), partition.id)),
+            );
         }
         let anomalies = round
             .layout
