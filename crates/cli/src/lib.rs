@@ -173,10 +173,7 @@ fn parse(environment: &Environment) -> Result<Command, Failure> {
         .map_err(|error| usage::failure(&error))
 }
 
-/// Checks the text of a configuration file.
-///
-/// # Errors
-/// One line that says what is wrong.
+/// Checks the text of a configuration file. The error is one line that says what is wrong.
 pub fn check_configuration(text: &str) -> Result<(), String> {
     let settings = quorate_config::Settings::from_toml(text)?;
     quorate::Builder::from_settings(&settings)

@@ -83,11 +83,9 @@ impl Builder {
         self
     }
 
-    /// Creates the client. It connects in the background, so the cluster need not be running yet.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if there are no seeds, too many seeds, or a seed that is not `host:port`, or if a
-    /// TLS file cannot be used.
+    /// Creates the client. It connects in the background, so the cluster need not be running yet. Fails with
+    /// [`Error::Invalid`] if there are no seeds, too many seeds, or a seed that is not `host:port`, or if a TLS
+    /// file cannot be used.
     ///
     /// # Panics
     /// Panics if called outside a tokio runtime.

@@ -75,10 +75,8 @@ impl Client {
         self.handle.core().topology.members()
     }
 
-    /// Waits until a leader responds, and returns it.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if the deadline expires. The message gives the state of each address.
+    /// Waits until a leader responds, and returns it. Fails with [`Error::Unavailable`] if the deadline
+    /// expires. The message gives the state of each address.
     pub async fn ready(&self) -> Result<Leader, Error> {
         self.handle.ready().await
     }

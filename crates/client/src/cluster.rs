@@ -26,11 +26,9 @@ impl Cluster {
         Self { handle }
     }
 
-    /// Returns the status that the replica `node` reports for itself.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if the replica does not respond before the deadline; the message gives the
-    /// cause. Use a short deadline ([`Client::with_deadline`]) if the replica may be down.
+    /// Returns the status that the replica `node` reports for itself. Fails with [`Error::Unavailable`] if the
+    /// replica does not respond before the deadline; the message gives the cause. Use a short deadline
+    /// ([`Client::with_deadline`]) if the replica may be down.
     pub async fn status(&self, node: NodeId) -> Result<v1::StatusResponse, Error> {
         let options = CallOptions::new(
             "/quorate.v1.Cluster/Status",

@@ -45,13 +45,11 @@ impl Credentials {
         }
     }
 
-    /// Parses `name:password`, or `name` together with a file that holds the password. The password may
-    /// contain colons. A byte order mark and line endings at the end of the file are not part of it. A client
-    /// reads the file again when the cluster rejects the password.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the name or the password is missing, the password is given twice, or the file
-    /// cannot be read. The message never contains the password.
+    /// Parses `name:password`, or `name` together with a file that holds the password. The password may contain
+    /// colons. A byte order mark and line endings at the end of the file are not part of it. A client reads the
+    /// file again when the cluster rejects the password. Fails with [`Error::Invalid`] if the name or the
+    /// password is missing, the password is given twice, or the file cannot be read. The message never contains
+    /// the password.
     pub fn parse(user: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let (name, password) = match (user.split_once(':'), password_file) {
             (Some((name, password)), None) => (name, password.to_owned()),
@@ -88,11 +86,8 @@ impl Credentials {
         }
     }
 
-    /// Reads `QUORATE_USER` and `QUORATE_PASSWORD_FILE` as the command line does. Returns `None` if neither
-    /// is set.
-    ///
-    /// # Errors
-    /// As [`Self::parse`], or [`Error::Invalid`] if only the file is set.
+    /// Reads `QUORATE_USER` and `QUORATE_PASSWORD_FILE` as the command line does. Returns `None` if neither is
+    /// set. Fails as [`Self::parse`] does, or with [`Error::Invalid`] if only the file is set.
     pub fn from_env() -> Result<Option<Self>, Error> {
         let user = variable(USER_VARIABLE)?;
         let file = variable(PASSWORD_FILE_VARIABLE)?;

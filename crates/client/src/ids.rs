@@ -30,22 +30,17 @@ impl Ids {
     }
 
     /// Allocates `count` (1 to 1,000,000) consecutive ids through the log, so that retries do not waste ids.
-    /// [`Self::take`] is faster.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if `count` is out of range. [`Error::Unavailable`] if the deadline expires; any ids
-    /// that were allocated are skipped and never reused.
+    /// [`Self::take`] is faster. Fails with [`Error::Refused`] if `count` is out of range. Fails with
+    /// [`Error::Unavailable`] if the deadline expires; any ids that were allocated are skipped and never
+    /// reused.
     pub async fn allocate(&self, count: u64) -> Result<Range<u64>, Error> {
         let request = v1::AllocIdRequest { request: None, count };
         allocated_range(&self.handle.write(request).await?, count)
     }
 
     /// Allocates `count` (1 to 1,000,000) consecutive ids from the leader's memory. Concurrent calls are
-    /// batched into shared requests.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if `count` is out of range. [`Error::Unavailable`] if the deadline expires;
-    /// retrying is safe.
+    /// batched into shared requests. Fails with [`Error::Invalid`] if `count` is out of range. Fails with
+    /// [`Error::Unavailable`] if the deadline expires; retrying is safe.
     pub async fn take(&self, count: u64) -> Result<Range<u64>, Error> {
         if !(1..=IDS_PER_REQUEST_MAX).contains(&count) {
             let message = format!("must be from 1 to {IDS_PER_REQUEST_MAX}, but is {count}");

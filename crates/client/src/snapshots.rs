@@ -77,11 +77,8 @@ impl SnapshotDownload {
         &self.summary
     }
 
-    /// Returns the next chunk of the file, or `None` after the last.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if the replica disconnects or stops sending. Discard the chunks received so
-    /// far.
+    /// Returns the next chunk of the file, or `None` after the last. Fails with [`Error::Unavailable`] if the
+    /// replica disconnects or stops sending. Discard the chunks received so far.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         match self.next_message().await? {
             Some(Part::Chunk(chunk)) => Ok(Some(chunk)),

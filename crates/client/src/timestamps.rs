@@ -37,11 +37,9 @@ impl Timestamps {
     }
 
     /// Allocates `count` (1 to 262,144) consecutive timestamps as raw numbers; [`Timestamp`] decodes them.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if `count` is out of range. [`Error::Refused`] if the cluster's feature level is
-    /// too low or the leader's clock is implausible. [`Error::Unavailable`] if the deadline expires; retrying
-    /// is safe.
+    /// Fails with [`Error::Invalid`] if `count` is out of range. Fails with [`Error::Refused`] if the cluster's
+    /// feature level is too low or the leader's clock is implausible. Fails with [`Error::Unavailable`] if the
+    /// deadline expires; retrying is safe.
     pub async fn take(&self, count: u32) -> Result<Range<u64>, Error> {
         if !(1..=TIMESTAMPS_PER_REQUEST_MAX).contains(&count) {
             let message = format!("must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}, but is {count}");

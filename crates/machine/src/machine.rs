@@ -51,10 +51,8 @@ pub struct DecodedEntry {
 }
 
 impl DecodedEntry {
-    /// Decodes the entry at `index`.
-    ///
-    /// # Errors
-    /// An [`ApplyError`] stops the replica: the entry cannot be read, or is too new.
+    /// Decodes the entry at `index`. An [`ApplyError`] stops the replica: the entry cannot be read, or is too
+    /// new.
     pub fn new(index: Index, entry: &[u8]) -> Result<Self, ApplyError> {
         let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
         Ok(Self { index, entry })
@@ -95,10 +93,8 @@ impl Machine {
         Self { state }
     }
 
-    /// Applies the command of the committed entry at `index`.
-    ///
-    /// # Errors
-    /// An [`ApplyError`] stops the replica: the entry is not the next one, cannot be read, or is too new.
+    /// Applies the command of the committed entry at `index`. An [`ApplyError`] stops the replica: the entry is
+    /// not the next one, cannot be read, or is too new.
     pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<ApplyResult, ApplyError> {
         self.check_next(index)?;
         self.apply_decoded(DecodedEntry::new(index, entry)?)

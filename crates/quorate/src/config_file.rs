@@ -21,9 +21,8 @@ impl Builder {
     /// - `QUORATE_*` environment variables are not read. A leading `~` in a path is the home directory.
     /// - `log` and `log_format` concern the process. They must be valid, but have no effect.
     ///
-    /// # Errors
-    /// If the file cannot be read, is not TOML, or has an unknown key or an invalid value. [`Self::check`] and
-    /// [`Self::start`] check the rest, such as the number of replicas and the TLS files.
+    /// Fails if the file cannot be read, is not TOML, or has an unknown key or an invalid value.
+    /// [`Self::check`] and [`Self::start`] check the rest, such as the number of replicas and the TLS files.
     pub fn from_config_file(path: impl AsRef<Path>) -> Result<Self, ConfigFileError> {
         let settings = Settings::read(
             RawSettings::default(),

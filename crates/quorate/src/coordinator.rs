@@ -368,11 +368,9 @@ impl Builder {
     ///
     /// Binds the liveness port and then the other ports, opens the store, and starts the replica. Returns as
     /// soon as the replica responds to peers and clients. Forming or joining the cluster continues in the
-    /// background; wait for it with [`Coordinator::ready`].
-    ///
-    /// # Errors
-    /// [`StartError`] if a setting is invalid, a port or the store cannot be opened, or the data directory
-    /// holds etcd's data. Everything that was already opened is closed again.
+    /// background; wait for it with [`Coordinator::ready`]. Fails with [`StartError`] if a setting is invalid,
+    /// a port or the store cannot be opened, or the data directory holds etcd's data. Everything that was
+    /// already opened is closed again.
     pub fn start(self) -> BoxFuture<'static, Result<Coordinator, StartError>> {
         // Boxed, so that the servers are compiled here and not in each program that embeds a coordinator.
         Box::pin(self.0.start().map_ok(Coordinator))

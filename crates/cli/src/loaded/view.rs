@@ -9,7 +9,6 @@ use crate::output::time::utc;
 use crate::output::{Listed, enum_name};
 
 json_view! {
-    /// The progress of a load.
     pub(super) struct Progress from progress: v1::LoadProgress {
         state: String = enum_name::load_state(progress.state),
         percent: u32,

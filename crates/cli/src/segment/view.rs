@@ -27,7 +27,6 @@ json_view! {
         compacted_from: Vec<u64>,
     }
 
-    /// A segment with its files.
     pub(super) struct SegmentWithFiles from segment: v1::Segment {
         #[serde(flatten)]
         segment: Segment = Segment::of(segment),

@@ -86,11 +86,8 @@ impl Catalog {
     }
 
     /// Looks up a collection by name or alias. An empty database name means the default database. Returns
-    /// `None` if the collection does not exist at the cached revision.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if the cache is too stale or has not been filled yet. The message gives its age
-    /// and the cause.
+    /// `None` if the collection does not exist at the cached revision. Fails with [`Error::Unavailable`] if the
+    /// cache is too stale or has not been filled yet. The message gives its age and the cause.
     pub fn collection(&self, database: &str, name: &str) -> Result<Option<Arc<CatalogCollection>>, Error> {
         self.read_fresh(|lookup| lookup.find(database, name))
     }
@@ -107,10 +104,8 @@ impl Catalog {
     }
 
     /// Waits until the cache includes all changes up to `revision`. Pass the revision from another client's
-    /// response to see what that client saw.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if the client's deadline expires.
+    /// response to see what that client saw. Fails with [`Error::Unavailable`] if the client's deadline
+    /// expires.
     pub async fn reached(&self, revision: u64) -> Result<(), Error> {
         let deadline = Instant::now() + self.handle.call_timeout();
         let (mut state, mut views) = (self.sync.state.subscribe(), self.handle.core().topology.views());
@@ -132,10 +127,8 @@ impl Catalog {
     }
 
     /// Waits until the cache includes every write that was acknowledged to any client before this call. Reads
-    /// the current revision from the leader, and returns it.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if the client's deadline expires.
+    /// the current revision from the leader, and returns it. Fails with [`Error::Unavailable`] if the client's
+    /// deadline expires.
     pub async fn refresh(&self) -> Result<u64, Error> {
         let (requested_at, request) = (Instant::now(), v1::HasCollectionRequest::default());
         let response = Root::new(self.handle.clone()).has_collection(request).await?;

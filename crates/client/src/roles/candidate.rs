@@ -80,11 +80,9 @@ impl Campaign {
         self
     }
 
-    /// Registers the candidate, without waiting for the role.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`], after which it is safe to try again. [`Error::Refused`] if a setting is
-    /// invalid, a limit is reached or the cluster's feature level is too low.
+    /// Registers the candidate, without waiting for the role. Fails with [`Error::Unavailable`], after which it
+    /// is safe to try again. Fails with [`Error::Refused`] if a setting is invalid, a limit is reached or the
+    /// cluster's feature level is too low.
     pub async fn start(mut self) -> Result<Candidate, Error> {
         self.request.candidate_id = entropy::random_u128().to_be_bytes().to_vec();
         let core = self.handle.core();
@@ -173,10 +171,8 @@ impl Candidate {
         self.shared.last_error.borrow().clone()
     }
 
-    /// Confirms that all work has stopped, and withdraws the candidate.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] after one TTL. The cluster then expires the candidate.
+    /// Confirms that all work has stopped, and withdraws the candidate. Fails with [`Error::Unavailable`] after
+    /// one TTL. The cluster then expires the candidate.
     pub async fn resign(self) -> Result<(), Error> {
         self.shared.update(|_, intent| {
             intent.eligible = false;

@@ -63,19 +63,15 @@ impl Roles {
     }
 
     /// Asks the holder to stop, in favour of `to` or of the best other candidate. Returns once the request is
-    /// stored; the role moves when the holder has released it.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the role has no holder or no such eligible standby.
+    /// stored; the role moves when the holder has released it. Fails with [`Error::Refused`] if the role has no
+    /// holder or no such eligible standby.
     pub async fn transfer(&self, role: &str, to: Option<&str>) -> Result<v1::RoleInfo, Error> {
         self.end_grant(role, to, false).await
     }
 
     /// Like [`Self::transfer`], but the grant is no longer renewed. If the holder does not release the role,
-    /// the successor gets it after the holder's deadline.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the role has no holder, or `to` is not an eligible standby.
+    /// the successor gets it after the holder's deadline. Fails with [`Error::Refused`] if the role has no
+    /// holder, or `to` is not an eligible standby.
     pub async fn revoke(&self, role: &str, to: Option<&str>) -> Result<v1::RoleInfo, Error> {
         self.end_grant(role, to, true).await
     }

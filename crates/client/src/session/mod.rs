@@ -95,11 +95,10 @@ impl OpenSession {
     }
 
     /// Opens the session. If an attempt succeeded but its response was lost, the retry replaces that session.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the TTL is not between 1 second and 1 day. [`Error::Refused`] if the cluster
-    /// rejects the session, for example because there are too many. [`Error::Unavailable`] if the client's
-    /// deadline expires; a session that may have been opened expires automatically.
+    /// Fails with [`Error::Invalid`] if the TTL is not between 1 second and 1 day. Fails with
+    /// [`Error::Refused`] if the cluster rejects the session, for example because there are too many. Fails
+    /// with [`Error::Unavailable`] if the client's deadline expires; a session that may have been opened
+    /// expires automatically.
     pub async fn open(self) -> Result<Session, Error> {
         let allowed = Duration::from_millis(SESSION_TTL_MS_MIN)..=Duration::from_millis(SESSION_TTL_MS_MAX);
         if !allowed.contains(&self.ttl) {
@@ -223,9 +222,7 @@ impl Session {
         *self.confirmed.borrow()
     }
 
-    /// Ends the session, and the cluster reassigns its work. Finish or discard the work first.
-    ///
-    /// # Errors
+    /// Ends the session, and the cluster reassigns its work. Finish or discard the work first. Fails with
     /// [`Error::Unavailable`] if no leader confirms the close before the deadline. The session then expires
     /// automatically.
     pub async fn close(self) -> Result<(), Error> {

@@ -25,11 +25,9 @@ use cursor::{Cursor, Step};
 pub use item::{OnCompaction, WatchItem};
 
 /// A stream of changes, each delivered once and in order. It resumes on another replica if its replica fails,
-/// and has no deadline. It ends after [`WatchItem::Compacted`] or an error.
-///
-/// # Errors
-/// [`Error::Invalid`] or [`Error::Refused`] if the request cannot be served, [`Error::Protocol`] if a replica
-/// does not support watches, and [`Error::Unavailable`] if the client was closed. Each error ends the stream.
+/// and has no deadline. It ends after [`WatchItem::Compacted`] or an error. Fails with [`Error::Invalid`] or
+/// [`Error::Refused`] if the request cannot be served, [`Error::Protocol`] if a replica does not support
+/// watches, and [`Error::Unavailable`] if the client was closed. Each error ends the stream.
 pub struct Watch(BoxStream<'static, Result<WatchItem, Error>>);
 
 impl Watch {

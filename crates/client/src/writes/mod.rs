@@ -69,11 +69,10 @@ impl Writes {
         }
     }
 
-    /// Queues a write and returns a future for its response. The client's deadline covers both steps.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the write is too large. [`Error::Unavailable`] if the stream has no free slot,
-    /// or the client cannot register, before the deadline. The returned future fails like any other write.
+    /// Queues a write and returns a future for its response. The client's deadline covers both steps. Fails
+    /// with [`Error::Invalid`] if the write is too large. Fails with [`Error::Unavailable`] if the stream has
+    /// no free slot, or the client cannot register, before the deadline. The returned future fails like any
+    /// other write.
     pub async fn send<W: DeduplicatedWrite>(&self, write: W) -> Result<PendingWrite<W::Answer>, Error> {
         check_size(&write)?;
         let started = Instant::now();

@@ -38,10 +38,7 @@ impl CoordinatorState {
     }
 
     /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
-    /// state.
-    ///
-    /// # Errors
-    /// [`Compacted`], with the oldest retained revision, if `from` is older than that.
+    /// state. Fails with [`Compacted`], with the oldest retained revision, if `from` is older than that.
     pub fn history(&self, from: Revision) -> Result<HistoryIter, Compacted> {
         self.metadata.rows.history().since(from)
     }

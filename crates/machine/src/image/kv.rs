@@ -140,10 +140,7 @@ impl Image {
     }
 
     /// All changes from revision `from` on, in order; none if `from` is in the future. The iterator does not
-    /// borrow the image.
-    ///
-    /// # Errors
-    /// [`Compacted`] if `from` is below [`Self::kv_history_floor`].
+    /// borrow the image. Fails with [`Compacted`] if `from` is below [`Self::kv_history_floor`].
     pub fn kv_history(
         &self,
         from: Revision,

@@ -21,10 +21,8 @@ const KILLED: Status = Status::Killed(libc::SIGKILL as u8);
 /// polled on the main thread.
 ///
 /// This process and a watchdog each kill the program when the most recent value of `deadlines` passes. If
-/// either process dies, the survivor kills the program.
-///
-/// # Errors
-/// [`Error::Setup`] if the program was not started, and [`Error::Failed`] if some of its processes may still run.
+/// either process dies, the survivor kills the program. Fails with [`Error::Setup`] if the program was not
+/// started, and [`Error::Failed`] if some of its processes may still run.
 pub async fn run_program(
     program: &[OsString],
     mut deadlines: watch::Receiver<Option<Instant>>,

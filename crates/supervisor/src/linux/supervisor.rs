@@ -27,11 +27,9 @@ use crate::settings::{Connect, Error, Load, Restart, Settings};
 /// Campaigns for the role and runs the service while holding it. Returns the exit code for this process. With `reload`,
 /// SIGHUP loads new settings.
 ///
-/// The future owns all child processes and the signal handlers. Poll it on the main thread of a runtime that has no other
-/// thread: the renewals then stop whenever the supervisor does.
-///
-/// # Errors
-/// If the settings do not work on this host, the cluster rejects the candidate, or the last stop was not clean.
+/// The future owns all child processes and the signal handlers. Poll it on the main thread of a runtime that
+/// has no other thread: the renewals then stop whenever the supervisor does. Fails if the settings do not work
+/// on this host, the cluster rejects the candidate, or the last stop was not clean.
 pub fn run(
     settings: Settings,
     connect: Connect,

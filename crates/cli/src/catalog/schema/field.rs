@@ -167,7 +167,6 @@ fn unquote<'a>(quoted: &'a str, key: &str) -> Result<(String, &'a str), String> 
     Err(format!("the quotes around the value of {key:?} are not closed"))
 }
 
-/// The type with this name.
 pub(super) fn data_type(type_name: &str) -> Result<v1::DataType, String> {
     let name = format!("DATA_TYPE_{}", type_name.to_ascii_uppercase());
     match v1::DataType::from_str_name(&name) {
