@@ -206,21 +206,14 @@ async fn unknown_and_oversized_values_name_their_field() {
         matches!(&listed, Err(Error::Invalid { field, .. }) if field == "kind"),
         "{listed:?}"
     );
-    let page = v1::Page {
-        rows: 1_000_000,
-        token: String::new(),
-    };
-    let listed = client
-        .root()
-        .list_databases(v1::ListDatabasesRequest { page: Some(page) })
-        .await;
-    assert!(is_rejected(&listed), "{listed:?}");
-    let page = v1::Page { rows: 1, token: long };
-    let listed = client
-        .root()
-        .list_databases(v1::ListDatabasesRequest { page: Some(page) })
-        .await;
-    assert!(is_rejected(&listed), "{listed:?}");
+    for (rows, token) in [(1_000_000, String::new()), (1, long)] {
+        let page = v1::Page { rows, token };
+        let listed = client
+            .root()
+            .list_databases(v1::ListDatabasesRequest { page: Some(page) })
+            .await;
+        assert!(is_rejected(&listed), "{listed:?}");
+    }
     let listed_collections = client
         .root()
         .list_collections(v1::ListCollectionsRequest::default())

@@ -279,12 +279,7 @@ async fn a_member_that_was_added_joins_an_existing_cluster() {
         .start(&format!("--name a {}", urls(a_clients, a_peers)))
         .ready();
     put(a_clients, "shared").await;
-    let request = MemberAddRequest {
-        peer_ur_ls: vec![url(b_peers)],
-        is_learner: false,
-    };
-    let mut cluster = ClusterClient::connect(url(a_clients)).await.unwrap();
-    cluster.member_add(request).await.unwrap();
+    members::add(a_clients, b_peers, false).await;
     let line = format!(
         "ETCD_NAME=b ETCD_INITIAL_CLUSTER=a={},b={} ETCD_INITIAL_CLUSTER_STATE=existing {}",
         url(a_peers),

@@ -513,7 +513,7 @@ async fn a_second_inbox_supersedes_the_first(storage: Storage) {
     assert_eq!(second.finish().await.unwrap().id, id);
 }
 
-fn identity(store: &dyn Store, node: u64) -> Identity {
+pub(crate) fn identity(store: &dyn Store, node: u64) -> Identity {
     Identity {
         cluster: ClusterId(9),
         node: NodeId(node),

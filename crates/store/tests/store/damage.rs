@@ -7,26 +7,17 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::behaviour::identity;
 use crate::support::{
     append, at, entries, entry_of, purge, read_all, read_snapshot, records, save_vote, small, vote,
     write_snapshot,
 };
-use quorate_store::{DiskStore, Identity, Store, StoreError};
-use quorate_types::{ClusterId, MemberName, NodeId};
+use quorate_store::{DiskStore, Store, StoreError};
 
 async fn open(dir: &Path) -> Result<Arc<dyn Store>, String> {
     match DiskStore::open(dir, small()).await {
         Ok(store) => Ok(Arc::new(store)),
         Err(error) => Err(error.to_string()),
-    }
-}
-
-fn identity(store: &dyn Store, node: u64) -> Identity {
-    Identity {
-        cluster: ClusterId(9),
-        node: NodeId(node),
-        incarnation: store.facts().incarnation,
-        name: MemberName::new("quorate-0").unwrap(),
     }
 }
 

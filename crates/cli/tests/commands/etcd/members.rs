@@ -7,7 +7,7 @@ use super::*;
 const ETCD_SNAPSHOT: &[u8] = include_bytes!("../../../../import/tests/snapshots/etcd-3.5.db");
 
 /// Adds a member with the peer port `peers`, and returns its id.
-async fn add(port: u16, peers: u16, is_learner: bool) -> u64 {
+pub(super) async fn add(port: u16, peers: u16, is_learner: bool) -> u64 {
     let request = MemberAddRequest {
         peer_ur_ls: vec![url(peers)],
         is_learner,
