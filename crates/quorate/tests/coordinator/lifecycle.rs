@@ -188,7 +188,7 @@ async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
         .await
         .unwrap()
         .expect_err("there was no leader");
-    assert_ne!(trailer(&status, "quorate-outcome"), Some("refused"));
+    assert_eq!(trailer(&status, "quorate-reason"), None, "{status:?}");
     loop {
         match with_timeout(topology.message()).await {
             Ok(Some(_)) => {}
