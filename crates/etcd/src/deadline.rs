@@ -1,8 +1,7 @@
 //! Computes the deadline of a request.
 //!
-//! A request is held no longer than its caller's timeout, and no longer than etcd would hold it. The deadline
-//! is slightly before the caller's, so that the caller receives an error with the reason instead of timing
-//! out.
+//! A request waits no longer than its caller's timeout, and no longer than it would in etcd. The deadline is
+//! slightly before the caller's, so that the caller receives the reason instead of a timeout.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::limits::RESPONSE_WAIT_MAX;
 
-/// The longest that a request is held, whatever its caller's timeout. etcd's default is the same.
+/// The longest that a request may wait, whatever its caller's timeout. etcd's default is the same.
 pub(crate) const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(7);
 /// A tenth of the caller's timeout, up to this much, is reserved for sending the response.
 const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
@@ -22,8 +21,7 @@ pub(crate) fn of(metadata: &MetadataMap) -> Instant {
     Instant::now() + request_timeout(timeout_of(metadata))
 }
 
-/// How long a large response may wait for memory (the response budget). Large responses queue for that
-/// memory, so this can be later than the request's deadline.
+/// The deadline until which a large response may queue for memory. It can be later than the request's.
 pub(crate) fn for_response(metadata: &MetadataMap) -> Instant {
     Instant::now() + capped(timeout_of(metadata), RESPONSE_WAIT_MAX)
 }

@@ -12,10 +12,8 @@ use tonic::{Code, Status};
 
 use crate::rejection::{AdminError, ConcurrencyError, Denied, Invalid, WatchRejection};
 
-/// The result of a gRPC handler.
 pub(crate) type RpcResult<T> = Result<tonic::Response<T>, Status>;
 
-/// The prefix of etcd's error messages.
 const ETCD: &str = "etcdserver: ";
 
 pub(crate) fn invalid(invalid: Invalid) -> Status {
@@ -100,7 +98,6 @@ pub(crate) fn transfer(error: TransferError) -> Status {
     }
 }
 
-/// The error for a request that the state machine rejected.
 pub(crate) fn rejected(rejection: Rejection) -> Status {
     match rejection {
         Rejection::Kv(KvRejection::Compacted { .. }) => compacted(),
@@ -128,7 +125,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::ClientResultsLimit | Rejection::ClientLimit | Rejection::Kv(KvRejection::LeaseLimit) => {
             too_many_requests()
         }
-        // No etcd request causes a catalog rejection. etcd also passes unknown errors through.
+        // The others belong to the coordinator API, not to etcd's. etcd also passes unknown errors through.
         other => Status::unknown(other.to_string()),
     }
 }
@@ -152,13 +149,12 @@ pub(crate) fn rule(rule: KvAuthRule) -> Status {
         }
         KvAuthRule::OldRevision => (Code::InvalidArgument, "revision of auth store is old"),
         KvAuthRule::InvalidManagement => (Code::InvalidArgument, "invalid auth management"),
-        // etcd has no such limits.
+        // A limit on users, roles or permissions was reached. etcd has no such limits.
         KvAuthRule::Limit => return too_many_requests(),
     };
     Status::new(code, format!("{ETCD}{text}"))
 }
 
-/// The error for a request that failed authorisation.
 pub(crate) fn denied(denied: Denied) -> Status {
     match denied {
         Denied::Token => Status::unauthenticated("etcdserver: invalid auth token"),
@@ -178,7 +174,6 @@ pub(crate) fn denied_as_unknown(why: Denied) -> Status {
     Status::unknown(text)
 }
 
-/// The user does not exist, or the password is wrong.
 pub(crate) fn auth_failed() -> Status {
     Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
 }
@@ -188,7 +183,7 @@ pub(crate) fn no_password_user() -> Status {
     Status::unknown("auth: authentication failed, password was given for no password user")
 }
 
-/// A `hashedPassword` that cannot be used.
+/// The `hashedPassword` of a request is malformed, or its bcrypt cost is too high.
 pub(crate) fn hashed_password() -> Status {
     let max = quorate_types::limits::KV_BCRYPT_COST_MAX;
     Status::invalid_argument(format!(
@@ -196,19 +191,17 @@ pub(crate) fn hashed_password() -> Status {
     ))
 }
 
-/// A `hashedPassword` while a replica may be unable to verify it.
+/// A `hashedPassword` is given while some replica runs an earlier release, which cannot verify it.
 pub(crate) fn hashed_password_needs_upgrade() -> Status {
     Status::failed_precondition(
         "etcdserver: hashedPassword needs every replica to be upgraded; send the password itself",
     )
 }
 
-/// A login while authentication is off.
 pub(crate) fn auth_not_enabled() -> Status {
     Status::failed_precondition("etcdserver: authentication is not enabled")
 }
 
-/// The error for a request that the replica could not complete.
 pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
     match unavailable {
         Unavailable::NotLeader { leader: None, .. } => no_leader(),
@@ -220,8 +213,8 @@ pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
     }
 }
 
-/// Ends a stream whose watches were created without a leader. etcd's clients create the watches again, and
-/// their permissions are checked then.
+/// Ends a stream that has watches created without a leader, once authentication turns out to be on. Clients
+/// then create the watches again, and their permissions are checked.
 pub(crate) fn watches_unauthorized() -> Status {
     Status::unavailable("etcdserver: authentication was enabled; create the watch again")
 }
@@ -231,7 +224,6 @@ pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
-/// This replica cannot reach a leader.
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
@@ -272,7 +264,6 @@ pub fn from_internal_call(status: Status) -> Status {
     }
 }
 
-/// The caller's deadline has passed.
 pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
@@ -301,13 +292,11 @@ pub(crate) fn cancel_reason(rejection: WatchRejection) -> &'static str {
     }
 }
 
-/// The error for a stream whose next request cannot be read.
 pub(crate) fn stream_read_error(status: Status) -> Status {
     go_decode_error(&status).unwrap_or(status)
 }
 
-/// The state machine's result does not match the command, which can happen between replicas of different
-/// builds.
+/// The state machine's result does not match the command, as can happen between different releases.
 pub(crate) fn unexpected() -> Status {
     Status::unknown("etcdserver: the response type does not match the request")
 }
@@ -346,7 +335,6 @@ fn timed_out() -> Status {
     Status::unavailable("etcdserver: request timed out")
 }
 
-/// The storage quota is used up.
 pub(crate) fn no_space() -> Status {
     Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
 }

@@ -10,7 +10,7 @@ use tonic::Code::{
 
 use super::*;
 
-/// The message must be `text` after etcd's prefix.
+/// Asserts the code, and that the message is `text` after the prefix "etcdserver: ".
 #[track_caller]
 fn check(status: Status, code: Code, text: &str) {
     check_exact(status, code, &format!("etcdserver: {text}"));

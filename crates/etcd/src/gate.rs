@@ -1,12 +1,13 @@
 //! Rejects calls at a replica that is cut off from the leader, so that clients retry at another replica.
 //!
 //! etcd's Go client rotates its calls over all endpoints, and no error removes an endpoint from the rotation.
-//! But it repeats a call, even a write, after the error [`error::try_another_replica`]. So a write gets that
-//! error only before its handler has proposed anything.
+//! But after [`error::try_another_replica`] it repeats a call, even a write, at the next endpoint. So a write
+//! gets that error only before its handler has proposed anything.
 //!
 //! Other clients would pass such an error on to the application, so their calls still wait for a leader. Only
 //! their watches end, once the contact is `Lost`: no leader has confirmed a read for seconds. Either kind of
-//! client also gets a GOAWAY, because only a new connection leads to another replica behind a shared name.
+//! client also gets a GOAWAY, because only a new connection leads to another replica behind a load balancer
+//! or shared DNS name.
 
 use std::future::pending;
 use std::time::Duration;
@@ -22,34 +23,34 @@ use crate::{error, require_leader};
 
 /// Only etcd's Go client sends this header.
 const GO_CLIENT_HEADER: &str = "client-api-version";
-/// How long a rejection is delayed. The Go client makes 100 attempts, which must last for ten seconds when no
-/// replica has a leader: that is how long Milvus waits for a call.
+/// How long a rejection is delayed. The Go client gives up after 100 attempts. When no replica has a leader,
+/// the delay stretches them over ten seconds, which is how long Milvus waits for a call.
 const REJECTION_DELAY: Duration = Duration::from_millis(100);
 
 /// The class of a gRPC method, which decides when its calls may be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// It is meant for this particular replica, and is never rejected.
+    /// The call addresses this particular replica, and is never rejected.
     Maintenance,
-    /// Whether it needs a leader depends on the request, so its handler uses the [`Gate`].
-    ByRequest,
-    /// It may be interrupted and repeated.
+    /// Only some requests need a leader, so the handler decides, using the [`Gate`].
+    HandlerDecides,
+    /// The call is safe to interrupt and repeat.
     Repeatable,
     Watch,
     KeepAlive,
-    /// It may write, so it is rejected only before it starts.
-    Other,
+    /// The call may write, so it is rejected only before it starts.
+    MayWrite,
 }
 
 impl Kind {
     fn of(path: &str) -> Self {
         match path.strip_prefix("/etcdserverpb.").unwrap_or_default() {
-            "KV/Range" | "KV/RangeStream" | "KV/Txn" | "Cluster/MemberList" => Self::ByRequest,
+            "KV/Range" | "KV/RangeStream" | "KV/Txn" | "Cluster/MemberList" => Self::HandlerDecides,
             "Lease/LeaseTimeToLive" | "Lease/LeaseLeases" | "Auth/Authenticate" => Self::Repeatable,
             "Watch/Watch" => Self::Watch,
             "Lease/LeaseKeepAlive" => Self::KeepAlive,
             method if method.starts_with("Maintenance/") => Self::Maintenance,
-            _ => Self::Other,
+            _ => Self::MayWrite,
         }
     }
 }
@@ -84,10 +85,10 @@ pub(crate) async fn intercept<B, F: Future>(
     if kind == Kind::Repeatable {
         return gate.repeatable(async { Ok(handler(request).await) }).await;
     }
-    if is_go_client && kind != Kind::ByRequest {
+    if is_go_client && kind != Kind::HandlerDecides {
         gate.admit().await?;
     }
-    if kind != Kind::Other {
+    if kind != Kind::MayWrite {
         request.extensions_mut().insert(gate);
     }
     Ok(handler(request).await)
@@ -111,8 +112,8 @@ impl Gate {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// Lets a write begin. Waits while the leader's heartbeats are missing, because a write that has been
-    /// forwarded cannot be rejected.
+    /// Waits until a write may start, or rejects it. A write waits while the leader's heartbeats are missing,
+    /// because it can no longer be rejected once it has been forwarded.
     pub(crate) async fn admit(&self) -> Result<(), Status> {
         let Some(caller) = &self.0 else {
             return Ok(());
@@ -126,7 +127,7 @@ impl Gate {
         self.repeatable(is_good).await
     }
 
-    /// Runs work that changes nothing, until the call is rejected.
+    /// Runs `work`, which must be safe to repeat, and abandons it if the call is rejected.
     pub(crate) async fn repeatable<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,
@@ -160,8 +161,8 @@ impl Caller {
                 }
             }
         } else {
-            // Reject only when contact is newly lost: a client that returns to this replica may have no other
-            // endpoint, and may retry without a pause.
+            // Reject only on a change to `Lost`, not a call that began in that state: a client that comes
+            // back to this replica may have no other endpoint, and would retry in a tight loop.
             self.until(|contact| contact != Contact::Lost).await;
             self.until(|contact| contact == Contact::Lost).await;
         }

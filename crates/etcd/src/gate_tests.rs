@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The error after which etcd's Go client retries at another replica.
 const RETRY: &str = "there is no connection available";
 
 /// Makes a call whose handler takes five seconds. Returns the error or "done", the elapsed milliseconds,
@@ -54,6 +55,7 @@ async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (St
 #[tokio::test(start_paused = true)]
 async fn only_calls_that_cannot_have_written_are_rejected() {
     use Contact::{CutOff, Good, Lost, Silent};
+    // The request headers of etcd's Go client.
     const GO: &[&str] = &[GO_CLIENT_HEADER];
     const GO_HASLEADER: &[&str] = &[GO_CLIENT_HEADER, "hasleader"];
     const NO_LEADER: &str = "etcdserver: no leader";

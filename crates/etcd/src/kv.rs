@@ -27,6 +27,7 @@ use crate::replica_api::{ReplicaApi, propose};
 
 pub(crate) struct Kv<R> {
     pub(crate) replica: R,
+    /// Checks the callers' permissions.
     pub(crate) guard: Guard,
     pub(crate) limits: Limits,
     pub(crate) responder: Responder,
@@ -62,7 +63,7 @@ impl<R: ReplicaApi> Kv<R> {
         }
     }
 
-    /// The state to read: a recent local state if `is_serializable`, and otherwise the state after ReadIndex.
+    /// A read-only view of the state: a recent local one if `is_serializable`, else one after ReadIndex.
     async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
         let image = if is_serializable {
             let recent = self.guard.recent(&self.replica, deadline).await;
@@ -137,8 +138,8 @@ impl<R: ReplicaApi> Kv<R> {
             .await
     }
 
-    /// Proposes a transaction, and builds its response with `whole` if small, or with `encoded` to send in
-    /// chunks.
+    /// Proposes a transaction. `whole` builds a small response in one piece, and `encoded` builds a large
+    /// response that is sent in chunks.
     async fn write<M: Default>(
         &self,
         call: &Call,
@@ -160,7 +161,7 @@ impl<R: ReplicaApi> Kv<R> {
         let without_response = |cause| applied_without_response(revision, &cause);
         let budgeted = match txn {
             Some(txn) if reply.rows_omitted => {
-                self.rebuild(call, txn, reply).await.map_err(without_response)?
+                self.add_rows(call, txn, reply).await.map_err(without_response)?
             }
             _ => Budgeted::short(reply),
         };
@@ -171,8 +172,8 @@ impl<R: ReplicaApi> Kv<R> {
         response.await.map_err(without_response)
     }
 
-    /// Reads the key-value pairs that the state machine left out of a large result.
-    async fn rebuild(
+    /// Reads the rows (key-value pairs) that the state machine left out of a large result.
+    async fn add_rows(
         &self,
         call: &Call,
         txn: KvTxn,

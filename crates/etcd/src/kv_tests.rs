@@ -165,12 +165,15 @@ async fn compacted_and_future_revisions_are_rejected() {
 async fn invalid_kv_requests_get_etcds_errors() {
     let kv = service();
     let bad = |text| failure(Code::InvalidArgument, text);
-    let key = || bad("etcdserver: key is not provided");
-    assert_eq!(error_of(kv.range(Request::new(get_request(""))).await), key());
-    assert_eq!(error_of(kv.put(Request::new(put_request("", "v"))).await), key());
+    let no_key = || bad("etcdserver: key is not provided");
+    assert_eq!(error_of(kv.range(Request::new(get_request(""))).await), no_key());
+    assert_eq!(
+        error_of(kv.put(Request::new(put_request("", "v"))).await),
+        no_key()
+    );
     assert_eq!(
         error_of(kv.delete_range(Request::new(delete_request("", ""))).await),
-        key()
+        no_key()
     );
     let twice = TxnRequest {
         success: vec![put("a"), put("a")],
@@ -213,7 +216,7 @@ async fn without_a_leader_only_serializable_reads_are_served() {
 }
 
 #[tokio::test]
-async fn a_cluster_with_members_of_an_earlier_release_is_not_capable() {
+async fn a_put_fails_while_a_member_runs_a_release_without_the_etcd_api() {
     let kv = Kv::new(TestReplica::at_first_feature_level(), Guard::new());
     let rejected = error_of(kv.put(Request::new(put_request("a", "1"))).await);
     assert_eq!(

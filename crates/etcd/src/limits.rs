@@ -7,16 +7,16 @@ use quorate_types::limits::COMMAND_BYTES_MAX;
 
 /// The default limit on the encoded size of a write request. [`crate::Settings`] can override it.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// The highest value of that setting, and the highest that etcd recommends. It stays below the size limits of
-/// log entries and peer messages.
+/// The highest configurable request size, and the highest that etcd recommends. It stays below the size
+/// limits of log entries and peer messages.
 pub const REQUEST_BYTES_CEILING: usize = 10 << 20;
 /// A message may exceed the request limit by this much and still be read, so that it is rejected with etcd's
 /// own error.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
-/// Largest message that is read by default, and the size at which a watch response is fragmented on request.
+/// The default limit on a received message, and the size at which a watch response may be fragmented.
 pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + MESSAGE_OVERHEAD_BYTES;
 /// The default limit on each of a transaction's compares, success operations and failure operations. A nested
-/// transaction may use what the longest of the three lists leaves over. [`crate::Settings`] can override it.
+/// transaction has this limit minus the longest of those lists. [`crate::Settings`] can override it.
 pub const TXN_OPS_MAX: usize = 128;
 /// The maximum nesting depth of transactions, counting the outermost. Replicas limit the nesting of the
 /// commands and results that they decode, and an undecodable log entry would stop them. This stays far below
@@ -25,8 +25,8 @@ pub const TXN_DEPTH_MAX: usize = KV_NESTING_MAX;
 /// The maximum number of concurrent `HashKV` requests; more are rejected. Each takes CPU time in proportion
 /// to the number of keys.
 pub const HASHES_MAX: usize = 2;
-/// The maximum number of snapshots being sent at once; more are rejected. Each holds an image of the state,
-/// so a client that stops reading uses memory until it disconnects.
+/// The maximum number of snapshots being sent at once; more are rejected. Each keeps a version of the state
+/// alive, so a client that stops reading uses memory until it disconnects.
 pub const SNAPSHOTS_MAX: usize = 2;
 
 /// A read that visits more keys than this runs as blocking work, so that it does not stall other tasks.
@@ -45,7 +45,7 @@ pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 pub const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// While others wait for the budget, a client must read its response at this rate.
 pub const RESPONSE_BYTES_PER_SECOND_MIN: usize = 1 << 20;
-/// A response is cancelled when its client falls this far behind that rate.
+/// A response is cancelled when its client falls this far behind [`RESPONSE_BYTES_PER_SECOND_MIN`].
 pub const RESPONSE_LAG_MAX: Duration = Duration::from_secs(5);
 /// A response is cancelled when its client reads nothing for this long, even if no other response waits.
 pub const RESPONSE_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -67,13 +67,13 @@ pub const TOKENS_TRACKED_MAX: usize = 65_536;
 pub const LEASE_TTL_S_MIN: u64 = 2;
 /// The maximum number of keepalives in flight on one stream. At the limit, the stream is not read.
 pub const KEEPALIVES_IN_FLIGHT_MAX: usize = 1_024;
-/// The maximum number of leases that the lease policy binds to connections at one replica. Further leases
-/// expire only by TTL.
+/// The maximum number of leases that one replica ties to client connections, to revoke them early on
+/// disconnect. Further leases expire only by TTL.
 pub const LEASES_BOUND_MAX: usize = 65_536;
 /// The maximum number of reports about lease holders that one replica queues for the leader. Further reports
 /// are dropped, and their leases expire only by TTL.
 pub const HOLDER_EVENTS_MAX: usize = 2 * LEASES_BOUND_MAX;
-/// The maximum number of those reports in flight.
+/// The maximum number of reports about lease holders in flight to the leader.
 pub const HOLDER_EVENTS_IN_FLIGHT_MAX: usize = 4_096;
 /// The maximum number of watch streams at one replica; more are rejected with "too many requests".
 pub const WATCH_STREAMS_MAX: usize = 65_536;
@@ -87,14 +87,14 @@ pub const WATCH_KEY_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of revisions queued for one stream. After an overflow, the stream catches up from the
 /// history.
 pub const WATCH_QUEUE_SETS: usize = 128;
-/// The maximum total size of those revisions. A single revision may exceed it.
+/// The maximum total size of the revisions queued for one stream. A single revision may exceed it.
 pub const WATCH_QUEUE_BYTES: usize = 1 << 20;
 /// The maximum number of revisions in one response to a watch that is catching up.
 pub const WATCH_RESPONSE_REVISIONS: usize = 1_000;
-/// No further revision is added to such a response once its keys and values reach this size.
+/// No further revision is added to a catch-up response once its keys and values reach this size.
 pub const WATCH_RESPONSE_BYTES: usize = 1 << 20;
-/// The default interval of progress notifications for idle watches that ask for them; each stream adds up to
-/// a tenth at random.
+/// The default interval of progress notifications for idle watches that ask for them; each stream lengthens
+/// it by a random jitter of up to 10%.
 pub const WATCH_PROGRESS_EVERY: Duration = Duration::from_secs(600);
 
 /// The maximum number of lock waiters, election candidates and observers at one replica; more are rejected

@@ -1,7 +1,7 @@
 //! The `Lock` service. The waiter with the oldest key holds the lock for as long as that key exists.
 //!
-//! Waiters queue as described in `concurrency`. As in etcd, `Unlock` deletes the key without checking that
-//! the caller holds the lock.
+//! Waiters queue by the create revision of their keys. As in etcd, `Unlock` deletes the key without checking
+//! that the caller holds the lock.
 
 use std::sync::Arc;
 

@@ -51,7 +51,7 @@ impl<R: AdminApi> Maintenance<R> {
         }
     }
 
-    /// Checks the caller against the current state.
+    /// Checks the caller's permission after a linearizable read. `require_local` skips that read.
     async fn require(&self, metadata: &MetadataMap, need: KvRequirement<'_>) -> Result<(), Denied> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
@@ -66,8 +66,8 @@ impl<R: AdminApi> Maintenance<R> {
             .await
     }
 
-    /// This replica's state, if the caller is root. Without authentication it needs no leader, so that an
-    /// operator can compare replicas after a loss of quorum.
+    /// Returns a view of this replica's state, if the caller is root. Without authentication this needs no
+    /// leader, so that an operator can compare replicas after a loss of quorum.
     async fn image_for_root(&self, metadata: &MetadataMap) -> Result<Image, Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         let recent = self.guard.recent(&self.replica, deadline).await;
@@ -90,8 +90,8 @@ impl<R: AdminApi> Maintenance<R> {
         active: bool,
         deadline: Instant,
     ) -> Result<Option<KvAlarm>, Status> {
-        // Propose nothing for an inactive alarm, so that `etcdctl alarm disarm` also works at an earlier
-        // feature level.
+        // Clearing an alarm that is not raised proposes nothing, so that `etcdctl alarm disarm` also works
+        // while some member runs a release without the alarm command.
         if !active && !self.replica.local_image()?.kv_alarms().contains(&alarm) {
             return Ok(None);
         }
@@ -112,7 +112,8 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         };
         let required = self.require(request.metadata(), need).await;
         required.map_err(error::denied)?;
-        // The check did a linearizable read, so a replica that is cut off does not report that all is well.
+        // `require` did a linearizable read, so a replica without a leader fails instead of listing no
+        // alarms.
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let has_type = request.alarm != i32::from(AlarmType::None);
         let alarms = match (AlarmAction::try_from(request.action), alarm::named(&request)) {
@@ -191,8 +192,8 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         let permit = permit.map_err(|_| error::too_many_requests())?;
         let file = self.replica.snapshot(deadline).await;
         let file = file.map_err(Denied::Unavailable).map_err(snapshot_error)?;
-        // Authentication may have been enabled since the first check, and the file would then hold the token
-        // secret.
+        // Authentication may have been enabled since the first check, and the file would then contain the
+        // secret that signs tokens.
         let required = self.require_local(request.metadata(), KvRequirement::Root).await;
         required.map_err(snapshot_error)?;
         let chunks = stream::unfold(
@@ -248,7 +249,6 @@ fn snapshot_error(why: Denied) -> Status {
     }
 }
 
-/// Computes a hash in steps, and yields to other tasks between them.
 async fn compute_hash(mut hash: KvHash) -> u32 {
     loop {
         if let Some(result) = hash.step() {
@@ -258,14 +258,12 @@ async fn compute_hash(mut hash: KvHash) -> u32 {
     }
 }
 
-/// A snapshot that is being sent.
 struct SnapshotTransfer {
     file: SnapshotFile,
     _permit: OwnedSemaphorePermit,
 }
 
 impl SnapshotTransfer {
-    /// The next chunk, or `None` after the last.
     async fn next(&mut self) -> Option<SnapshotResponse> {
         yield_now().await;
         let blob = self.file.chunks.next()?;

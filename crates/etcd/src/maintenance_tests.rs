@@ -1,4 +1,4 @@
-//! Tests of the `Maintenance` service on an in-memory replica that leads three voters.
+//! Tests of the `Maintenance` service on an in-memory replica that is node 2, the leader of three voters.
 
 use futures_util::TryStreamExt;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
@@ -136,7 +136,7 @@ async fn keys_are_hashed_up_to_a_revision() {
     assert_eq!(
         hash(hash_kv(&other, -1).await).hash_revision,
         3,
-        "the current revision"
+        "a negative revision means the current revision"
     );
     let at_revision_4 = hash(hash_kv(&first, 0).await);
     assert_eq!(at_revision_4.hash_revision, 4);
@@ -242,7 +242,7 @@ async fn only_the_leader_transfers_leadership_and_only_to_voters() {
 }
 
 #[tokio::test]
-async fn defragment_does_nothing_and_downgrade_is_rejected() {
+async fn defragment_is_a_no_op_downgrade_is_rejected_and_listing_alarms_needs_a_leader() {
     let (_, service) = services();
     let done = service.defragment(Request::new(DefragmentRequest {})).await;
     assert_eq!(done.unwrap().into_inner(), DefragmentResponse { header: None });
@@ -291,6 +291,7 @@ async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
     let (kv, service) = services();
     let (none, no_space, corrupt, unknown) = (0, 1, 2, 77);
     let (full, damaged) = (Some(Code::ResourceExhausted), Some(Code::DataLoss));
+    // The action, its alarm type, the alarms in the response, and the error of a put afterwards.
     let steps = [
         (Activate, none, vec![], None),
         (Activate, no_space, vec![no_space], full),

@@ -33,14 +33,13 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, Unavailable>> + Send;
 
-    /// A state that includes everything acknowledged anywhere before this call.
+    /// A linearizable read: a view of the state with every write acknowledged anywhere before this call.
     fn read(&self, deadline: Instant) -> impl Future<Output = Result<Image, Unavailable>> + Send;
 
     /// The local state, which may be stale.
     fn read_stale(&self) -> Result<Image, Unavailable>;
 
-    /// Whether etcd's authentication is on in the local state. Every request checks this, so it must be
-    /// cheap.
+    /// Whether authentication is on in the local state. Every request checks this, so it must be cheap.
     fn auth_is_on(&self) -> bool;
 
     /// Whether the local state is known to lack committed entries, as on a replica that is joining.
@@ -65,7 +64,7 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
-    /// Counts leases that were not revoked early, although their holders' connections broke.
+    /// Adds to the metric of leases that were not revoked early, although their holders' connections broke.
     fn count_spared_leases(&self, leases: usize);
 
     /// A lease's remaining time, according to the leader. Returns `None` if the lease does not exist.
@@ -75,8 +74,8 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<KvLeaseTime>, Unavailable>> + Send;
 
-    /// Subscribes to the revision of etcd's keys. A revision is announced once it can be read. Waits until
-    /// the state is loaded.
+    /// Subscribes to the current revision of the key-value store. A revision is announced once it can be
+    /// read. Waits until the state is loaded.
     fn kv_revisions(&self) -> impl Future<Output = watch::Receiver<Revision>> + Send;
 
     fn leadership(&self) -> watch::Receiver<Leadership>;
@@ -84,7 +83,6 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Whether this replica has been unable to reach a working leader for longer than a failover takes.
     fn leader_lost(&self) -> watch::Receiver<bool>;
 
-    /// The ids and the term for this replica's response headers.
     fn header_fields(&self) -> HeaderFields;
 
     fn header(&self, revision: Revision) -> ResponseHeader {

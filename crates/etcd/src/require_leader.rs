@@ -1,4 +1,4 @@
-//! The `hasleader` header, with which a client asks for a member that has a leader.
+//! The `hasleader` header, with which a client asks to be served only by a member that has a leader.
 //!
 //! A watch or keepalive stream with this header ends once the replica has lost the leader
 //! ([`ReplicaApi::leader_lost`]), so that the client tries another member. An ordinary failover does not end
@@ -11,7 +11,6 @@ use std::future::pending;
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 
-/// Whether the client wants a member that has a leader.
 pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
     is_in(metadata.as_ref())
 }

@@ -107,7 +107,7 @@ pub fn routes(
     Routes::from(routes.into_axum_router().layer(every_call))
 }
 
-/// Adds [`HELLO`] and [`RENEW_TOKEN`].
+/// Adds the calls that only `quorate proxy` uses: [`HELLO`] and [`RENEW_TOKEN`].
 fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
     let hello = || async { Status::ok("").into_http::<Body>() };
     let renew = move |request: Request| {
@@ -133,8 +133,8 @@ fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
     Routes::from(router.route(HELLO, post(hello)).route(RENEW_TOKEN, post(renew)))
 }
 
-/// Holds a call while a restarted replica loads its state. The client port is open by then, so gRPC clients
-/// already send calls to this replica, and they never retry a failed write.
+/// Delays a call while a restarted replica loads its state. The client port is already open, so gRPC clients
+/// send calls to this replica, and they would not retry a write that failed.
 ///
 /// Returns early at the call's deadline or at shutdown. The call's handler then reports the error.
 async fn wait_until_loaded(replica: &Replica, shutdown: &CancellationToken, headers: &http::HeaderMap) {

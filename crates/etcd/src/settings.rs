@@ -8,7 +8,7 @@ use crate::limits;
 /// The configurable settings of the etcd API. The defaults match etcd's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// The lease policy.
+    /// Optional extensions to etcd's leases: early revocation on disconnect, and a TTL cap.
     pub leases: LeasePolicy,
     /// Overrides [`limits::TXN_OPS_MAX`] for the requests that clients send to this replica.
     pub txn_ops_max: usize,

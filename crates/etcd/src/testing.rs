@@ -147,7 +147,6 @@ pub(crate) struct TestReplica {
 struct Inner {
     machine: Machine,
     next: Index,
-    /// The error that requests fail with, if one is injected.
     failure: Option<Unavailable>,
     /// The stale state that local reads see until the next linearizable read, if the replica lags.
     lagging: Option<Image>,
@@ -160,7 +159,7 @@ struct Inner {
 }
 
 impl TestReplica {
-    /// Creates a replica at the highest feature level.
+    /// Creates a replica at the highest feature level, at which all commands are supported.
     pub(crate) fn new() -> Self {
         let replica = Self::at_first_feature_level();
         let level = FEATURE_LEVEL_MAX;
@@ -212,7 +211,6 @@ impl TestReplica {
         self.leader_lost.send_replace(true);
     }
 
-    /// Elects a leader in the next term.
     pub(crate) fn start_next_term(&self) {
         let Term(term) = self.leadership.borrow().term;
         self.set_has_leader(true);
@@ -235,7 +233,7 @@ impl TestReplica {
         restored
     }
 
-    /// Executes commands that must succeed, and announces the new revision.
+    /// Executes commands that must succeed, and notifies the subscribers of the new revision.
     pub(crate) fn apply_all(&self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             let outcome = self.execute(&command).expect("the replica is available");
@@ -261,7 +259,7 @@ impl TestReplica {
         self.apply_all([Command::Kv(KvCommand::Compact { revision })]);
     }
 
-    /// Executes a command, and announces the new revision.
+    /// Executes a command, and notifies the subscribers of the new revision.
     pub(crate) fn apply(&self, command: &Command) -> Result<Outcome, Unavailable> {
         let outcome = self.execute(command);
         self.announce();
@@ -281,8 +279,8 @@ impl TestReplica {
         self.fail_with(Unavailable::NotLeader { term, leader });
     }
 
-    /// Keeps the local state as it is until the next linearizable read. If `is_known`, the replica reports
-    /// that it lags.
+    /// Freezes what local reads see until the next linearizable read. `is_known` is the result of
+    /// `is_behind`.
     pub(crate) fn start_lagging(&self, is_known: bool) {
         let image = self.image();
         self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), is_known));
@@ -297,7 +295,7 @@ impl TestReplica {
         self.with(|inner| inner.failure = None);
     }
 
-    /// The reports that the leader has received, and the number of leases whose early revocation was skipped.
+    /// The reports about lease holders, and the number of leases whose early revocation was skipped.
     pub(crate) fn holder_events(&self) -> (Vec<HolderEvent>, usize) {
         self.with(|inner| (inner.holder_events.clone(), inner.spared_leases))
     }
@@ -318,7 +316,7 @@ impl TestReplica {
     }
 
     /// A lease's remaining time. Leases never expire here.
-    fn time(&self, lease: i64) -> Result<Option<KvLeaseTime>, Unavailable> {
+    fn time_left(&self, lease: i64) -> Result<Option<KvLeaseTime>, Unavailable> {
         self.with_available(|inner| {
             inner.machine.image().kv_lease(lease).map(|lease| KvLeaseTime {
                 ttl_s: lease.ttl_s,
@@ -372,7 +370,7 @@ impl ReplicaApi for TestReplica {
         // Like a real replica, delay the renewal until there is a leader.
         let mut leadership = self.leadership.subscribe();
         let _ = leadership.wait_for(|current| current.leader.is_some()).await;
-        self.time(lease)
+        self.time_left(lease)
     }
 
     async fn report_holder_event(&self, report: HolderEvent, _: Instant) -> Result<(), Unavailable> {
@@ -384,7 +382,7 @@ impl ReplicaApi for TestReplica {
     }
 
     async fn lease_time(&self, lease: i64, _: Instant) -> Result<Option<KvLeaseTime>, Unavailable> {
-        self.time(lease)
+        self.time_left(lease)
     }
 
     fn read_stale(&self) -> Result<Image, Unavailable> {

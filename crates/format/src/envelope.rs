@@ -6,7 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
-/// The format that this build writes: protobuf (or, for openraft's small values, bincode) of version 1.
+/// The format byte that this build writes. The message is protobuf, or bincode for Raft's metadata.
 pub const VERSION: u8 = 1;
 
 /// Why bytes cannot be decoded as an envelope with the expected message.

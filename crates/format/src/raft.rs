@@ -16,16 +16,15 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::envelope::{OpenError, VERSION, body};
 
-/// The maximum size of an encoded value without its envelope. It is far above the size of any practical
-/// membership.
+/// The maximum size of an encoded value without its envelope, far above that of any real membership.
 pub const SMALL_BYTES_MAX: u64 = 65_536;
 
 /// A replica's vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Vote {
-    /// The term it voted in.
+    /// The term of the vote.
     pub term: Term,
-    /// The node that it voted for.
+    /// The node that was voted for.
     pub node: NodeId,
     /// Whether a quorum granted the vote, so that the node leads the term.
     pub committed: bool,

@@ -16,11 +16,11 @@ pub(crate) struct HeaderFields {
 
 impl HeaderFields {
     pub(crate) fn header(&self, revision: Revision) -> ResponseHeader {
-        // etcd's ids have 64 bits and are never 0, which its clients take for "unknown".
+        // etcd's ids have 64 bits and are never 0, because its clients read 0 as "unknown".
         #[allow(clippy::cast_possible_truncation)]
-        let low = self.cluster.0 as u64;
+        let low_bits = self.cluster.0 as u64;
         ResponseHeader {
-            cluster_id: low.max(1),
+            cluster_id: low_bits.max(1),
             member_id: self.node.0,
             revision: signed(revision.0),
             raft_term: self.term.0,

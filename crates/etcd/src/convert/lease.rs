@@ -90,7 +90,7 @@ mod tests {
     fn grants_are_parsed_as_in_etcd() {
         let max = KV_LEASE_TTL_S_MAX.cast_signed();
         let cases = [
-            ("a chosen id and TTL", 7, 60, Ok((7, 60))),
+            ("an id chosen by the client", 7, 60, Ok((7, 60))),
             ("a generated id", 0, 60, Ok((9, 60))),
             ("a negative id", -7, 60, Ok((-7, 60))),
             ("a TTL of zero", 7, 0, Ok((7, 2))),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cap_shortens_the_granted_ttl() {
+    fn ttl_max_s_caps_the_granted_ttl() {
         let max = KV_LEASE_TTL_S_MAX.cast_signed();
         let cases = [
             ("above the cap", 60, Ok(10)),

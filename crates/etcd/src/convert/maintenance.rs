@@ -14,7 +14,6 @@ use crate::rejection::{AdminError, Invalid};
 /// appears in `quorate status`, in `/status.json` and in snapshots.
 pub const ETCD_RELEASE: &str = "3.5.33";
 
-/// A replica's local view of its Raft status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RaftStatus {
     pub(crate) leader: Option<NodeId>,
@@ -60,10 +59,10 @@ pub(crate) fn status(
     }
 }
 
-/// Downgrades are not supported. Returns the error for this request.
+/// Downgrades are not supported, so both results are errors: `Err` for an invalid version, else `Ok`.
 pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<AdminError, Invalid> {
     match DowngradeAction::try_from(request.action) {
-        Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(if is_release(&request.version) {
+        Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(if is_version(&request.version) {
             Invalid::DowngradeTarget
         } else {
             Invalid::DowngradeFormat
@@ -74,7 +73,7 @@ pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<AdminError, Invali
 }
 
 /// Whether `version` has the form `3.4`, `3.4.7` or `3.4.7-rc.0+build`.
-fn is_release(version: &str) -> bool {
+fn is_version(version: &str) -> bool {
     let (numbers, has_suffix) = match version.split_once(['-', '+']) {
         Some((numbers, _)) => (numbers, true),
         None => (version, false),
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_has_the_replicas_own_figures() {
+    fn status_reports_the_local_raft_state_size_and_errors() {
         let raft_status = RaftStatus {
             leader: Some(NodeId(1)),
             is_leader: false,

@@ -1,8 +1,8 @@
 //! Converts members to etcd's messages, and etcd's member requests to membership changes. The leader decides
-//! whether a change is safe.
+//! whether a change is safe. Every change sets `force`, which allows an even number of voters, as etcd does.
 //!
-//! A replica may be added before it starts, as in etcd, or join first as a learner. Adding such a learner
-//! changes nothing, or promotes it if it is added as a voter.
+//! A replica may be added before it starts, as in etcd, or may first join as a learner by itself. `MemberAdd`
+//! for such a learner promotes it if the request asks for a voter, and otherwise changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl Scheme {
 
 /// The members of the Raft group, and those that were added and have not started.
 pub(crate) struct Members {
-    /// The members of the Raft group, each with whether it is a voter.
+    /// Each started member, and whether it is a voter.
     started: Vec<(Member, bool)>,
     pub(crate) unstarted: Vec<PendingMember>,
 }
@@ -74,7 +74,7 @@ impl Members {
         members
     }
 
-    /// The node id, if it is a member's.
+    /// Returns the node id of the member with this id.
     pub(crate) fn find(&self, id: u64) -> Result<NodeId, AdminError> {
         let mut nodes = self.peer_addresses().map(|(node, _)| node);
         nodes.find(|node| node.0 == id).ok_or(AdminError::MemberNotFound)
@@ -97,7 +97,6 @@ impl Members {
     }
 }
 
-/// What `MemberAdd` does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Addition {
     /// Adds an unstarted member with this peer address.
@@ -108,7 +107,6 @@ pub(crate) enum Addition {
     Promote(NodeId),
 }
 
-/// The started members as etcd lists them.
 pub(crate) fn listed(membership: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Member> {
     let listed = |(member, is_voter): &(Member, bool)| pb::Member {
         id: member.node.0,
@@ -189,8 +187,7 @@ pub(crate) fn promote_change(node: NodeId) -> MemberChange {
     }
 }
 
-/// Returns the single address in `addresses`. Fails if there are several, or a member other than `owner` uses
-/// one.
+/// Returns the only address. Fails if there are several, or if a member other than `owner` uses one.
 pub(crate) fn free_address(
     mut addresses: BTreeSet<String>,
     owner: Option<NodeId>,
@@ -307,7 +304,7 @@ mod tests {
                 Ok(Addition::Unstarted("r4:2379".to_owned())),
             ),
             (
-                "a voter",
+                "a voter, added as a learner",
                 &["http://r1:2380"],
                 true,
                 Err(AdminError::PeerUrlTaken),
@@ -319,13 +316,13 @@ mod tests {
                 Err(AdminError::PeerUrlTaken),
             ),
             (
-                "two learners",
+                "the addresses of two learners",
                 &["http://r4:2380", "http://r5:2380"],
                 true,
                 Err(AdminError::PeerUrlTaken),
             ),
             (
-                "a learner with two addresses",
+                "a learner's address and an unused address",
                 &["http://r4:2380", "http://r9:2380"],
                 true,
                 Err(AdminError::PeerUrlTaken),
@@ -361,18 +358,18 @@ mod tests {
     }
 
     #[test]
-    fn a_member_moves_to_one_address_that_is_free() {
+    fn a_peer_url_update_needs_a_single_address_that_no_other_member_uses() {
         let members = Members::new(membership(&[1, 2, 3], &[4]), Vec::new());
         let cases: Vec<(&str, &[&str], Result<&str, AdminError>)> = vec![
-            ("its current address", &["http://r2:2380"], Ok("r2:2380")),
+            ("the current address", &["http://r2:2380"], Ok("r2:2380")),
             (
-                "its current address, twice",
+                "the current address, twice",
                 &["http://r2:2380", "https://r2:2380"],
                 Ok("r2:2380"),
             ),
             ("an unused address", &["http://r9:2380"], Ok("r9:2380")),
             (
-                "its current address and an unused address",
+                "the current address and an unused address",
                 &["http://r2:2380", "http://r9:2380"],
                 Err(AdminError::SeveralPeerUrls),
             ),
@@ -382,7 +379,7 @@ mod tests {
                 Err(AdminError::PeerUrlTaken),
             ),
             (
-                "its current address and another member's address",
+                "the current address and another member's address",
                 &["http://r2:2380", "http://r4:2380"],
                 Err(AdminError::PeerUrlTaken),
             ),

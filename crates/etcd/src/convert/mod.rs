@@ -1,6 +1,6 @@
 //! Converts between etcd's messages and the state machine's types. This module does no I/O.
 //!
-//! A malformed request is `Invalid`. The checks are etcd's, in etcd's order, so a request with two faults
+//! A malformed request is `Invalid`. The checks are etcd's, in etcd's order, so a request with two mistakes
 //! gets the same error as in etcd. Out-of-range values, such as a negative limit or an unknown compare, mean
 //! what they mean in etcd. Checks that depend on the state belong to the state machine.
 

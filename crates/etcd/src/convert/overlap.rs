@@ -1,6 +1,6 @@
 //! Checks whether a transaction might write a key twice.
 //!
-//! The result is etcd's for every transaction, including the cases that etcd misses. Of two nested
+//! The check accepts exactly what etcd accepts, so it misses the same conflicts. Of two sibling nested
 //! transactions, only the deletes of the first are checked against the puts of the second. A delete whose
 //! range end is one zero byte conflicts with nothing, and two deletes never conflict. So the state machine
 //! must still tolerate a key that is written twice.
@@ -60,13 +60,13 @@ impl<'a> Writes<'a> {
             let is_put_already = self.puts.contains(key) && !success.puts.contains(key);
             self.put(key, is_put_already)?;
         }
-        self.deletes.join(success.deletes);
-        self.deletes.join(failure.deletes);
+        self.deletes.merge(success.deletes);
+        self.deletes.merge(failure.deletes);
         Ok(())
     }
 
     fn put(&mut self, key: &'a [u8], is_put_already: bool) -> Result<(), Invalid> {
-        if is_put_already || self.deletes.cover(key) {
+        if is_put_already || self.deletes.contains(key) {
             return Err(Invalid::DuplicateKey);
         }
         self.puts.insert(key);
@@ -107,14 +107,14 @@ impl<'a> Deletes<'a> {
         self.ranges.insert(first, end);
     }
 
-    fn join(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.keys.extend(other.keys);
         for (first, end) in other.ranges {
             self.add(first, end);
         }
     }
 
-    fn cover(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         let before = self.ranges.range(..=key).next_back();
         self.keys.contains(key) || before.is_some_and(|(_, &end)| key < end)
     }
@@ -130,7 +130,7 @@ mod tests {
         let (ok, duplicate) = (Ok(()), Err(Invalid::DuplicateKey));
         let nested = |success, failure| txn(&[], success, failure);
         let cases: Vec<(&str, Vec<RequestOp>, Result<(), Invalid>)> = vec![
-            ("nothing", vec![], ok),
+            ("no operations", vec![], ok),
             ("two keys", vec![put("a"), put("b")], ok),
             ("one key twice", vec![put("a"), put("a")], duplicate),
             ("put and read", vec![put("a"), get("a"), get("a")], ok),
@@ -171,7 +171,7 @@ mod tests {
                 duplicate,
             ),
             (
-                "branches exclude one another",
+                "a put of the same key in both nested branches",
                 vec![nested(vec![put("a")], vec![put("a")])],
                 ok,
             ),
@@ -228,16 +228,16 @@ mod tests {
             ),
         ];
         for (name, ops, want) in cases {
-            let inside = TxnRequest {
+            let request = TxnRequest {
                 success: ops.clone(),
                 ..TxnRequest::default()
             };
-            assert_eq!(check(&inside), want, "{name}, as success");
-            let inside = TxnRequest {
+            assert_eq!(check(&request), want, "{name}, in the success branch");
+            let request = TxnRequest {
                 failure: ops.clone(),
                 ..TxnRequest::default()
             };
-            assert_eq!(check(&inside), want, "{name}, as failure");
+            assert_eq!(check(&request), want, "{name}, in the failure branch");
         }
         let both = TxnRequest {
             success: vec![put("s"), put("t")],
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_joined_as_sets() {
+    fn merged_delete_ranges_cover_the_union_of_their_keys() {
         // Compare the set with a direct check, for triples of ranges over six keys. A number encodes a range
         // as `6 * start + end`.
         let keys: Vec<Vec<u8>> = (b'a'..=b'f').map(|byte| vec![byte]).collect();
@@ -262,7 +262,7 @@ mod tests {
                     }
                     for key in &keys {
                         let want = spans.iter().any(|(first, end)| *first <= key && key < *end);
-                        assert_eq!(set.cover(key), want, "{spans:?} and {key:?}");
+                        assert_eq!(set.contains(key), want, "{spans:?} and {key:?}");
                     }
                 }
             }

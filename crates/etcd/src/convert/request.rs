@@ -13,7 +13,6 @@ use super::{compare, overlap, unsigned};
 use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
 use crate::rejection::Invalid;
 
-/// The configurable limits on a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) request_bytes: usize,
@@ -28,7 +27,7 @@ impl Limits {
     };
 }
 
-/// As in etcd, only the message size limit applies to a read, because it does not enter the log.
+/// Converts a read. As in etcd, `request_bytes` does not limit a read, because it does not enter the log.
 pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
     check_key(&request.key)?;
     let order = match SortOrder::try_from(request.sort_order) {
@@ -64,7 +63,8 @@ pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
     })
 }
 
-/// Converts revision bounds. A negative upper bound matches nothing, whereas 0 means no bound.
+/// Converts revision bounds. A negative upper bound matches nothing, so it becomes `min = u64::MAX`; 0 means
+/// no bound.
 fn bounds(min: i64, max: i64) -> (u64, u64) {
     match max {
         ..0 => (u64::MAX, 0),
@@ -91,8 +91,7 @@ pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invali
     Ok(Command::from(convert_txn(request)?))
 }
 
-/// Whether a transaction has ranges and all of them accept a stale state. A transaction with only compares is
-/// never serializable.
+/// Whether a transaction has at least one operation, and all its operations are serializable reads.
 pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
     let mut ops = request.success.iter().chain(&request.failure).peekable();
     ops.peek().is_some()
@@ -138,8 +137,8 @@ fn check_range(request: &RangeRequest) -> Result<(), Invalid> {
     order.and(target.map(drop)).map_err(|_| Invalid::SortOption)
 }
 
-/// `ops_max` and `depth_max` are the operations and nesting levels that remain for this transaction and those
-/// nested in it.
+/// Validates a transaction. `ops_max` and `depth_max` are what the enclosing transactions leave of the
+/// limits.
 fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), Invalid> {
     let lists = [
         request.compare.len(),

@@ -104,7 +104,7 @@ fn negative_range_fields_mean_what_they_mean_in_etcd() {
     let want = KvRange {
         limit: 0,
         revision: 0,
-        // Nothing was written at or before a revision below zero.
+        // The negative `max_mod_revision` matches nothing, which is expressed by the highest minimum.
         min_mod_revision: u64::MAX,
         max_mod_revision: 0,
         min_create_revision: 0,
@@ -188,7 +188,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
     };
     let too_many_ops = Err(Invalid::TooManyOps);
     let cases: Vec<(&str, TxnRequest, Result<(), Invalid>)> = vec![
-        ("nothing", TxnRequest::default(), Ok(())),
+        ("an empty transaction", TxnRequest::default(), Ok(())),
         ("128 compares", compares(128), Ok(())),
         ("129 compares", compares(129), too_many_ops),
         (
@@ -223,12 +223,12 @@ fn transactions_are_checked_as_etcd_checks_them() {
             Err(Invalid::KeyMissing),
         ),
         (
-            "no operation",
+            "an operation without a request",
             txn_request(vec![empty_op()], vec![]),
             Err(Invalid::OpMissing),
         ),
         (
-            "success is checked first",
+            "the success branch is checked before the failure branch",
             txn_request(vec![empty_op()], vec![bad_put()]),
             Err(Invalid::OpMissing),
         ),
@@ -257,7 +257,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
             txn_request(vec![nested(&[], vec![], vec![bad_put()])], vec![]),
             Err(Invalid::ValueProvided),
         ),
-        // A nested transaction may use the operations that the outer one's longest list leaves over.
+        // The limit for a nested transaction is 128 minus the length of the outer transaction's longest list.
         (
             "1 outer and 127 nested operations",
             txn_request(vec![nested(&[], ops(127), vec![])], vec![]),

@@ -1,4 +1,4 @@
-//! Builds KV responses from the state machine's results.
+//! Builds KV responses from the state machine's results. A row is a stored key-value pair.
 //!
 //! Headers are as in etcd. A top-level response has the cluster, member, term and revision. An operation in a
 //! transaction has only the revision that it read or wrote, and a nested transaction has an empty header. A
@@ -72,7 +72,6 @@ fn txn_response(header: ResponseHeader, result: KvTxnResult) -> TxnResponse {
     }
 }
 
-/// The header of an operation within a transaction.
 pub(crate) fn op_header(revision: Revision) -> ResponseHeader {
     ResponseHeader {
         revision: signed(revision.0),
@@ -210,7 +209,7 @@ mod tests {
         let response = txn(&FIELDS, reply(6, results));
         assert_eq!(response.header, Some(FIELDS.header(Revision(6))));
         assert!(response.succeeded);
-        let at = |revision| {
+        let header_at = |revision| {
             Some(ResponseHeader {
                 revision,
                 ..ResponseHeader::default()
@@ -229,14 +228,14 @@ mod tests {
         else {
             panic!("{ops:?}");
         };
-        assert_eq!((&range.header, &put.header), (&at(5), &at(6)));
-        assert_eq!((&nested.header, nested.succeeded), (&at(0), false));
+        assert_eq!((&range.header, &put.header), (&header_at(5), &header_at(6)));
+        assert_eq!((&nested.header, nested.succeeded), (&header_at(0), false));
         let Some(Response::ResponseDeleteRange(delete)) = &nested.responses[0].response else {
             panic!("{nested:?}");
         };
         assert_eq!(
             (&delete.header, delete.deleted, delete.prev_kvs.len()),
-            (&at(6), 1, 1)
+            (&header_at(6), 1, 1)
         );
     }
 }

@@ -1,7 +1,7 @@
 //! The `Election` service. The candidate with the oldest key leads, and publishes a value.
 //!
-//! Candidates queue as described in `concurrency`. `Proclaim` and `Resign` take effect only if the key and
-//! create revision in the request still match. Observers receive the leaders' values ([`observe`]).
+//! Candidates queue by the create revision of their keys. `Proclaim` and `Resign` take effect only if the key
+//! and create revision in the request still match. Observers receive the leaders' values ([`observe`]).
 
 mod observe;
 #[cfg(test)]
@@ -83,7 +83,6 @@ impl<R: ReplicaApi> election_server::Election for Election<R> {
     }
 }
 
-/// The queue entry and the lease that a request's `LeaderKey` names.
 fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(QueueEntry, i64), Status> {
     let leader = leader.ok_or_else(|| error::concurrency(ConcurrencyError::LeaderMissing))?;
     let entry = QueueEntry {

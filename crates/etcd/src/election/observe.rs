@@ -25,23 +25,21 @@ use crate::replica_api::ReplicaApi;
 
 type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
-/// The state of one `Observe` stream.
 struct Observer<R> {
     queues: Arc<WaitQueues<R>>,
     metadata: MetadataMap,
     queue: Queue,
     watching: Watching,
-    /// Events that were received and not yet handled.
     events: VecDeque<(ResponseHeader, Event)>,
     _permit: OwnedSemaphorePermit,
 }
 
 enum Watching {
-    /// Nothing: the observer must look up the leader.
+    /// No watch is open, so the observer must look up the leader.
     Nothing,
-    /// The whole queue, for the first candidate.
+    /// There is no leader, so the watch covers all candidate keys, to see the first one appear.
     Queue(WatchResponses),
-    /// The leader's key.
+    /// The watch covers the leader's key.
     Leader(WatchResponses),
 }
 
@@ -134,7 +132,6 @@ impl<R: ReplicaApi> Observer<R> {
         }
     }
 
-    /// Watches the leader's key for changes after `revision`.
     fn watch_leader(&mut self, kv: &KeyValue, revision: i64) -> Result<(), Status> {
         let request = WatchCreateRequest {
             key: kv.key.clone(),
@@ -160,8 +157,8 @@ impl<R: ReplicaApi> Observer<R> {
             None => return Err(error::stopped()),
         };
         if response.canceled && response.created {
-            // The watch was denied, or there are too many watches. In the first case, this read returns the
-            // auth error.
+            // Either permission was denied or there are too many watches. This read returns the auth error if
+            // it was the permission.
             self.queues.range(&self.metadata, self.queue.first()).await?;
             return Err(error::too_many_requests());
         }

@@ -42,6 +42,7 @@ async fn elected(campaign: JoinHandle<Result<CampaignResponse, Status>>) -> (i64
     (header.revision, response.leader.unwrap())
 }
 
+/// The leader key of the candidate with this lease, created at revision `rev`.
 fn key(lease: i64, rev: i64) -> LeaderKey {
     LeaderKey {
         name: bytes("e"),
@@ -95,6 +96,7 @@ fn summarize(response: LeaderResponse) -> (i64, String) {
     )
 }
 
+/// An expected value of [`summarize`].
 fn expected(revision: i64, what: &str) -> (i64, String) {
     (revision, what.to_owned())
 }
@@ -145,7 +147,7 @@ async fn candidates_lead_one_after_the_other() {
 }
 
 #[tokio::test]
-async fn a_candidate_without_a_key_does_not_lead() {
+async fn a_campaign_fails_when_the_candidates_lease_is_revoked() {
     let fixture = Fixture::with_leases(&[1, 2]);
     elected(spawn_campaign(&fixture, 1, "a")).await;
     let second = spawn_campaign(&fixture, 2, "b");
@@ -216,7 +218,7 @@ async fn observers_receive_each_leaders_values() {
 }
 
 #[tokio::test]
-async fn observers_end_with_the_server() {
+async fn observe_streams_end_when_the_server_stops() {
     let fixture = Fixture::with_leases(&[1]);
     elected(spawn_campaign(&fixture, 1, "a")).await;
     let mut observed = observe(&fixture).await;

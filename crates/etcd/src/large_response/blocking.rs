@@ -3,7 +3,7 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
-/// Runs long work after moving the other tasks of this thread to another thread, if there is one.
+/// Runs slow `work`. On a multi-threaded runtime, this thread's other tasks first move to another thread.
 pub(super) fn blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(work),

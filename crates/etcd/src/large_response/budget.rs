@@ -1,7 +1,7 @@
-//! The budget for response bytes in flight.
+//! Limits the memory of the responses that are being sent.
 //!
 //! Small responses need no budget. Medium and large responses have a pool each, so that a get of one big
-//! value does not queue behind a list of everything. Each pool serves its waiters in order.
+//! value does not queue behind a read of all keys. Each pool serves its waiters in order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,14 +50,14 @@ impl Pool {
         })
     }
 
-    /// A response that is larger than the pool takes all of it.
+    /// The permits that a response of `bytes` needs. A response larger than the pool takes the whole pool.
     fn share(&self, bytes: usize) -> usize {
         bytes.min(self.bytes)
     }
 }
 
 impl Budget {
-    /// Large responses get a quarter of the storage quota.
+    /// Sizes the pool for large responses at a quarter of the storage quota, within fixed bounds.
     pub(super) fn for_quota(quota_bytes: u64) -> Self {
         let large = usize::try_from(quota_bytes / 4).unwrap_or(usize::MAX);
         Self {
@@ -66,7 +66,7 @@ impl Budget {
         }
     }
 
-    /// Waits for a share, or fails at the deadline. `None` for a small response.
+    /// Reserves `bytes`, waiting until the deadline at most. Returns `None` for a small response.
     pub(super) async fn reserve(
         &self,
         bytes: usize,
@@ -104,7 +104,6 @@ impl Reservation {
             .add_permits(held - self.pool.share(self.unsent_bytes));
     }
 
-    /// Whether other responses wait for the same pool.
     pub(super) fn has_waiters(&self) -> bool {
         self.pool.waiters.load(Ordering::Relaxed) > 0
     }

@@ -53,7 +53,7 @@ async fn deliver<T>(
     sender: mpsc::Sender<Option<T>>,
 ) -> Option<()> {
     let mut last_read = Instant::now();
-    // Each chunk that the client reads extends this deadline by the chunk's duration at the minimum rate.
+    // The client is too slow after `due`. Each chunk read postpones it by `bytes / minimum rate` seconds.
     let mut due = last_read + RESPONSE_LAG_MAX;
     loop {
         let slot = timeout(CHECK_EVERY, sender.reserve()).await;

@@ -37,7 +37,7 @@ pub(crate) struct Encoded {
 
 enum Part {
     Ready(Vec<u8>),
-    /// A repeated field of `KeyValue`.
+    /// The field number and the rows of a repeated `KeyValue` field.
     Rows(u32, IntoIter<KeyRow>),
 }
 
@@ -53,7 +53,7 @@ impl Encoded {
     }
 
     pub(crate) fn txn(header: ResponseHeader, result: KvTxnResult) -> Self {
-        let mut message = Self::of(&TxnResponse {
+        let mut message = Self::new(&TxnResponse {
             header: Some(header),
             succeeded: result.succeeded,
             responses: Vec::new(),
@@ -67,7 +67,7 @@ impl Encoded {
         message
     }
 
-    /// The response to an operation, and its field in a `ResponseOp`.
+    /// Returns the field number of an operation in `ResponseOp`, and its response.
     fn operation(header: ResponseHeader, kind: KvResultKind) -> (u32, Self) {
         let header = Some(header);
         match kind {
@@ -78,7 +78,7 @@ impl Encoded {
                     more,
                     count: signed(count),
                 };
-                (OP_RANGE, Self::of(&without_rows).with_rows(RANGE_KVS, rows))
+                (OP_RANGE, Self::new(&without_rows).with_rows(RANGE_KVS, rows))
             }
             KvResultKind::Put { before } => {
                 let without_rows = PutResponse {
@@ -87,7 +87,7 @@ impl Encoded {
                 };
                 (
                     OP_PUT,
-                    Self::of(&without_rows).with_rows(PUT_PREV_KV, before.into_iter().collect()),
+                    Self::new(&without_rows).with_rows(PUT_PREV_KV, before.into_iter().collect()),
                 )
             }
             KvResultKind::Delete { deleted, before } => {
@@ -98,14 +98,14 @@ impl Encoded {
                 };
                 (
                     OP_DELETE,
-                    Self::of(&without_rows).with_rows(DELETE_PREV_KVS, before),
+                    Self::new(&without_rows).with_rows(DELETE_PREV_KVS, before),
                 )
             }
             KvResultKind::Txn(nested) => (OP_TXN, Self::txn(ResponseHeader::default(), nested)),
         }
     }
 
-    fn of(message: &impl Message) -> Self {
+    fn new(message: &impl Message) -> Self {
         let encoded = message.encode_to_vec();
         Self {
             bytes: encoded.len(),
@@ -131,9 +131,9 @@ impl Encoded {
         self.bytes
     }
 
-    /// The message in gRPC's framing. It must be shorter than 4 GiB.
+    /// Splits the message, in gRPC's framing, into chunks. The message must be shorter than 4 GiB.
     pub(super) fn into_chunks(self) -> impl Iterator<Item = Bytes> + Send + 'static {
-        let length = u32::try_from(self.bytes).expect("a message within the limit");
+        let length = u32::try_from(self.bytes).expect("the caller has checked the message size");
         let mut parts = self.parts;
         // gRPC's frame header: a zero byte for "not compressed", then the length.
         let mut buffer = [&[0][..], &length.to_be_bytes()].concat();

@@ -31,11 +31,9 @@ use budget::{Budget, Reservation};
 pub(crate) use delivery::Delivery;
 pub(crate) use encode::Encoded;
 
-/// The memory that each row of a result takes in addition to its key and value, which it shares with the
-/// state.
+/// The memory that each row of a result takes in addition to its key and value.
 const ROW_BYTES: usize = 128;
 
-/// Builds and sends the responses of one replica.
 pub(crate) struct Responder {
     budget: Budget,
     /// Limits the number of concurrent long scans.
@@ -51,7 +49,7 @@ pub(crate) struct Budgeted<T> {
 }
 
 impl<T> Budgeted<T> {
-    /// A result that took little time and memory to build.
+    /// Wraps the result of a short read, for which no memory was reserved.
     pub(crate) fn short(result: T) -> Self {
         Self {
             result,
@@ -79,8 +77,7 @@ impl Responder {
         }
     }
 
-    /// Waits until a result of this `cost` fits the budget, and then builds it. `cost` and `read` may be
-    /// slow.
+    /// Estimates the size of a result with `cost`, reserves that memory, and builds the result with `read`.
     pub(crate) async fn build<T>(
         &self,
         image: Image,
@@ -89,8 +86,8 @@ impl Responder {
         read: impl FnOnce(&Image) -> Result<T, Status>,
     ) -> Result<Budgeted<T>, Status> {
         let cost = self.scan(deadline, || cost(&image)).await?;
-        // A single range is never too large, because each stored version counts over `3 * ROW_BYTES` in
-        // `kv_bytes`.
+        // Reject a transaction that reads the same rows many times over. A single range always passes,
+        // because each stored row adds more than `3 * ROW_BYTES` to `kv_bytes`, the size of the store.
         let row_bytes = cost.rows.saturating_mul(ROW_BYTES);
         if row_bytes > RESPONSE_BUDGET_BYTES_MIN && row_bytes as u64 > image.kv_bytes() / 3 {
             return Err(too_large());
@@ -109,8 +106,8 @@ impl Responder {
         Ok(blocking(work))
     }
 
-    /// The response of a unary call: a `whole` message if it is small, and otherwise a placeholder for the
-    /// `encoded` one.
+    /// Builds the response of a unary call. A small result is converted by `whole`. A large result is
+    /// converted by `encoded`, and is attached to an empty placeholder message for [`with_chunks`].
     pub(crate) async fn respond<T: Rows, M: Default>(
         &self,
         Budgeted { result, reservation }: Budgeted<T>,
@@ -118,7 +115,7 @@ impl Responder {
         whole: impl FnOnce(T) -> Option<M>,
         encoded: impl FnOnce(T) -> Option<Encoded>,
     ) -> Result<Response<M>, Status> {
-        if !self.is_chunked || result.fit_into(SMALL_RESPONSE_BYTES).is_some() {
+        if !self.is_chunked || result.bytes_left(SMALL_RESPONSE_BYTES).is_some() {
             return whole(result).map(Response::new).ok_or_else(error::unexpected);
         }
         let encoded = blocking(|| match encoded(result) {
@@ -174,7 +171,7 @@ pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> St
 #[derive(Clone)]
 struct Chunks(Arc<Mutex<Option<Delivery<Bytes>>>>);
 
-/// Replaces the placeholder of a large response.
+/// Replaces the placeholder body of a large response with its chunks.
 pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<Body> {
     let chunks = response.extensions_mut().remove::<Chunks>();
     match chunks.and_then(|chunks| chunks.0.lock().unwrap_or_else(PoisonError::into_inner).take()) {
@@ -185,7 +182,7 @@ pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<
 
 pub(crate) trait Rows {
     /// Returns how much of `bytes` remains after the rows, or `None` as soon as they exceed it.
-    fn fit_into(&self, bytes: usize) -> Option<usize>;
+    fn bytes_left(&self, bytes: usize) -> Option<usize>;
 }
 
 fn row_bytes(row: &KeyRow) -> usize {
@@ -193,34 +190,34 @@ fn row_bytes(row: &KeyRow) -> usize {
 }
 
 impl Rows for [KeyRow] {
-    fn fit_into(&self, bytes: usize) -> Option<usize> {
+    fn bytes_left(&self, bytes: usize) -> Option<usize> {
         self.iter()
             .try_fold(bytes, |left, row| left.checked_sub(row_bytes(row)))
     }
 }
 
 impl Rows for KvRangeResult {
-    fn fit_into(&self, bytes: usize) -> Option<usize> {
-        self.rows.fit_into(bytes)
+    fn bytes_left(&self, bytes: usize) -> Option<usize> {
+        self.rows.bytes_left(bytes)
     }
 }
 
 impl Rows for KvTxnResult {
-    fn fit_into(&self, bytes: usize) -> Option<usize> {
+    fn bytes_left(&self, bytes: usize) -> Option<usize> {
         self.results
             .iter()
             .try_fold(bytes, |left, result| match &result.kind {
-                KvResultKind::Range(ranged) => ranged.fit_into(left),
-                KvResultKind::Put { before } => before.as_slice().fit_into(left),
-                KvResultKind::Delete { before, .. } => before.fit_into(left),
-                KvResultKind::Txn(nested) => nested.fit_into(left),
+                KvResultKind::Range(ranged) => ranged.bytes_left(left),
+                KvResultKind::Put { before } => before.as_slice().bytes_left(left),
+                KvResultKind::Delete { before, .. } => before.bytes_left(left),
+                KvResultKind::Txn(nested) => nested.bytes_left(left),
             })
     }
 }
 
 impl Rows for KvTxnReply {
-    fn fit_into(&self, bytes: usize) -> Option<usize> {
-        self.result.fit_into(bytes)
+    fn bytes_left(&self, bytes: usize) -> Option<usize> {
+        self.result.bytes_left(bytes)
     }
 }
 

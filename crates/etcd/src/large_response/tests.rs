@@ -19,7 +19,7 @@ use crate::limits::{RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX, SHORT_READ_KEYS};
 use crate::replica_api::ReplicaApi;
 use crate::testing::{TestReplica, bytes, delete_request, get_request, op, put_command, put_request, txn};
 
-/// Enough values of 1 MB to take the whole budget.
+/// Enough values of 1 MB to take the whole memory budget for responses.
 const LARGE_VALUES: usize = RESPONSE_BUDGET_BYTES_MIN / 1_000_000 + 2;
 
 /// A service with `keys` keys named "k0", "k1" and so on, each with a value of `value_bytes`.
@@ -44,7 +44,7 @@ fn delivery<M>(response: &Response<M>) -> Delivery<Bytes> {
     chunks.0.lock().unwrap().take().unwrap()
 }
 
-async fn list(kv: &Kv<TestReplica>) -> Result<Delivery<Bytes>, Status> {
+async fn read_all(kv: &Kv<TestReplica>) -> Result<Delivery<Bytes>, Status> {
     Ok(delivery(&kv.range(Request::new(all_keys())).await?))
 }
 
@@ -151,8 +151,8 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
 #[tokio::test(start_paused = true)]
 async fn large_responses_queue_without_delaying_smaller_ones() {
     let kv = service(LARGE_VALUES, 1_000_000);
-    let first = list(&kv).await.unwrap();
-    let mut second = Box::pin(list(&kv));
+    let first = read_all(&kv).await.unwrap();
+    let mut second = Box::pin(read_all(&kv));
     assert!((&mut second).now_or_never().is_none());
 
     let put = kv.put(Request::new(put_request("small", "v"))).now_or_never();
@@ -176,10 +176,10 @@ async fn large_responses_queue_without_delaying_smaller_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_client_loses_its_share_once_another_needs_it() {
+async fn a_slow_client_is_cancelled_when_another_response_waits_for_memory() {
     for pause in [Duration::from_millis(400), Duration::from_secs(20)] {
         let kv = service(LARGE_VALUES, 1_000_000);
-        let mut slow = list(&kv).await.unwrap();
+        let mut slow = read_all(&kv).await.unwrap();
         let reader = tokio::spawn(async move {
             while slow.next().await.transpose()?.is_some() {
                 sleep(pause).await;
@@ -187,7 +187,7 @@ async fn a_slow_client_loses_its_share_once_another_needs_it() {
             Ok::<_, Status>(())
         });
         let began = Instant::now();
-        list(&kv).await.unwrap();
+        read_all(&kv).await.unwrap();
         assert!(
             (RESPONSE_LAG_MAX..2 * RESPONSE_LAG_MAX).contains(&began.elapsed()),
             "{pause:?}"
@@ -203,7 +203,7 @@ async fn a_slow_client_loses_its_share_once_another_needs_it() {
 async fn a_client_may_pause_up_to_the_idle_limit_if_no_response_waits() {
     let kv = service(LARGE_VALUES, 1_000_000);
     for (pause, is_served) in [(RESPONSE_IDLE_MAX / 2, true), (RESPONSE_IDLE_MAX * 2, false)] {
-        let delivery = list(&kv).await.unwrap();
+        let delivery = read_all(&kv).await.unwrap();
         sleep(pause).await;
         assert_eq!(receive::<RangeResponse>(delivery).await.is_ok(), is_served);
     }
@@ -226,7 +226,7 @@ async fn a_transaction_that_reads_too_many_keys_gets_a_clear_error() {
 }
 
 #[tokio::test]
-async fn only_reads_of_many_keys_wait_for_a_scan() {
+async fn only_reads_of_many_keys_wait_for_a_scan_permit() {
     let kv = service(SHORT_READ_KEYS + 1, 1);
     let scans = &kv.responder.scans;
     let _all = scans.try_acquire_many(scans.available_permits() as u32).unwrap();
@@ -274,25 +274,25 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
     }
 }
 
-/// Each scan lasts until a renewal has run, which is possible only if the scan does not block the runtime.
+/// Each scan waits for a lease query in another task, which can run only if the runtime is not blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_lease_is_renewed_during_a_scan() {
+async fn a_scan_does_not_block_other_tasks() {
     let kv = service(0, 0);
     kv.replica
         .apply_all([Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 })]);
     let deadline = Instant::now() + Duration::from_secs(60);
     let scan = async move {
-        let renew = || {
-            let (replica, (renewed, has_renewed)) = (kv.replica.clone(), std::sync::mpsc::channel());
-            tokio::spawn(async move { renewed.send(replica.lease_time(1, deadline).await.is_ok()) });
-            assert_eq!(has_renewed.recv_timeout(Duration::from_secs(30)), Ok(true));
+        let query_lease = || {
+            let (replica, (sender, receiver)) = (kv.replica.clone(), std::sync::mpsc::channel());
+            tokio::spawn(async move { sender.send(replica.lease_time(1, deadline).await.is_ok()) });
+            assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(true));
         };
         let cost = |_: &Image| {
-            renew();
+            query_lease();
             KvCost::default()
         };
         let read = |_: &Image| {
-            renew();
+            query_lease();
             Ok(())
         };
         kv.responder

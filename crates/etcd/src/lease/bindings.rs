@@ -15,11 +15,10 @@ use std::time::Duration;
 
 use crate::limits::LEASES_BOUND_MAX;
 
-/// If a client closes its stream and keeps the connection open for this long, it means to let the lease run
-/// to its TTL.
+/// A lease stays bound for this long after its stream closes. If the connection is still open then, the
+/// client evidently wants the lease to run to its TTL.
 pub(super) const CLOSE_WINDOW: Duration = Duration::from_secs(2);
 
-/// The leases that each connection renews.
 #[derive(Debug)]
 pub(super) struct Bindings {
     /// How long a binding is kept after its last stream has closed.
@@ -40,7 +39,6 @@ struct Binding {
     streams: usize,
     is_bound: bool,
     renewed: Duration,
-    /// When the last stream was closed.
     closed_at: Option<Duration>,
 }
 
@@ -55,8 +53,8 @@ impl Bindings {
         }
     }
 
-    /// Records a stream's first renewal of a lease. Returns false if the table is full; that lease then
-    /// expires only by TTL.
+    /// Records a stream's first renewal of a lease, which stays unbound until [`Self::bind`]. Returns false
+    /// if the table is full; that lease then expires only by TTL.
     pub(super) fn begin(&mut self, connection: u64, lease: i64, now: Duration) -> bool {
         if !self.by_connection.contains_key(&(connection, lease)) {
             if self.by_connection.len() >= LEASES_BOUND_MAX {
@@ -103,7 +101,6 @@ impl Bindings {
         }
     }
 
-    /// Records that the server ended a stream.
     pub(super) fn close_by_server(&mut self, connection: u64, lease: i64) {
         if let Some(binding) = self.by_connection.get_mut(&(connection, lease)) {
             binding.streams = binding.streams.saturating_sub(1);
@@ -220,7 +217,7 @@ mod tests {
     fn ending_a_connection_orphans_only_the_leases_bound_to_it() {
         let cases: &[(&str, &[Step], u64, Option<&[i64]>)] = &[
             ("no renewals", &[], 5, None),
-            ("a short stream", &[Begin(1, 7)], 5, None),
+            ("a lease that is not bound", &[Begin(1, 7)], 5, None),
             ("renewed once", &[Begin(1, 7), ClientCloses(1, 7, 1)], 1, None),
             ("a bound lease", &[Begin(1, 7), Bind(1, 7)], 5, Some(&[7])),
             (
@@ -260,7 +257,7 @@ mod tests {
                 Some(&[7]),
             ),
             (
-                "ended by the server",
+                "the server ended the stream",
                 &[Begin(1, 7), Bind(1, 7), ServerCloses(1, 7)],
                 5,
                 None,
@@ -329,7 +326,7 @@ mod tests {
         bindings.close_by_client(1, max, secs(1));
         assert!(
             bindings.begin(1, 0, secs(1)),
-            "an existing binding needs no capacity"
+            "a full table accepts another stream for an existing binding"
         );
         assert_eq!(bindings.bound_connections(), 0);
     }

@@ -1,19 +1,18 @@
 //! Distinguishes a network failure from the death of clients.
 //!
-//! Connections that break within [`BURST_WINDOW`] of the first are evaluated together. They are a burst if
-//! they number at least [`BURST_MIN`], and more than half of this replica's connections with bound leases. A
-//! burst means that something between the clients and the replica failed, such as a proxy, a switch or a
-//! firewall, so none of its leases is revoked early. Closed connections and those that stopped responding to
-//! pings are evaluated separately.
+//! When a client's connection breaks, the leases that it renewed (its *bound* leases) may be revoked before
+//! their TTL. Connections that break within [`BURST_WINDOW`] of the first are evaluated together. They are a
+//! burst if they number at least [`BURST_MIN`], and more than half of this replica's connections with bound
+//! leases. A burst means that something between the clients and the replica failed, such as a proxy, a switch
+//! or a firewall, so none of its leases is revoked early. Closed connections and those that stopped
+//! responding to pings are evaluated separately.
 //!
 //! A burst that is spread thinly over several replicas is not detected. A proxy that carries many clients on
 //! one connection counts as one client, so early revocation (`orphan_grace`) should stay off behind it.
 
 use std::time::Duration;
 
-/// Connections that break within this time of the first are evaluated together.
 pub(super) const BURST_WINDOW: Duration = Duration::from_millis(100);
-/// The fewest connections that make a burst.
 const BURST_MIN: usize = 4;
 
 /// A connection that had bound leases and has ended.
@@ -67,14 +66,14 @@ mod tests {
 
     #[test]
     fn a_burst_is_at_least_four_connections_and_more_than_half() {
-        // The connections at the start, the times at which some break, and the expected windows.
+        // The initial number of connections, the break times in ms, and `(breaks, is_burst)` per window.
         let cases: &[(&str, usize, &[u64], &[(usize, bool)])] = &[
-            ("one of one connection breaks", 1, &[0], &[(1, false)]),
-            ("three of three", 3, &[0, 0, 0], &[(3, false)]),
-            ("four of four", 4, &[0, 10, 20, 100], &[(4, true)]),
-            ("four of seven", 7, &[0, 0, 0, 0], &[(4, true)]),
-            ("four of eight", 8, &[0, 0, 0, 0], &[(4, false)]),
-            ("a hundred of a thousand", 1_000, &[0; 100], &[(100, false)]),
+            ("the only connection breaks", 1, &[0], &[(1, false)]),
+            ("three of three break", 3, &[0, 0, 0], &[(3, false)]),
+            ("four of four break", 4, &[0, 10, 20, 100], &[(4, true)]),
+            ("four of seven break", 7, &[0, 0, 0, 0], &[(4, true)]),
+            ("four of eight break", 8, &[0, 0, 0, 0], &[(4, false)]),
+            ("100 of 1000 break", 1_000, &[0; 100], &[(100, false)]),
             (
                 "each break in a separate window",
                 4,

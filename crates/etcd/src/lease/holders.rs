@@ -1,13 +1,14 @@
-//! Tracks the connections of lease holders for the lease policy, and reports to the leader when they break.
+//! Tracks the connections of lease holders, and reports to the leader when they break, so that the leases of
+//! a dead client are revoked before their TTL. A lease is *bound* to the connection that keeps renewing it.
 //!
 //! # What counts as a break
 //!
 //! A connection breaks when the client closes it, resets it or sends GOAWAY. The kernel closes the sockets of
 //! a killed program, so `kill -9`, `SIGTERM` and `Close()` in etcd's Go client all look the same. A lease
-//! outlives its program only if no long-lived stream renewed it, or if that stream was closed more than
-//! [`super::bindings::CLOSE_WINDOW`] before the connection. A client that does not respond to pings is
-//! *silent*. It counts as broken after [`LeasePolicy::silent_after`], unless it has appeared on
-//! another connection by then.
+//! survives the exit of its program only if no long-lived stream renewed it, or if that stream was closed
+//! more than [`super::bindings::CLOSE_WINDOW`] before the connection. A client that does not respond to pings
+//! is *silent*. It counts as broken after [`LeasePolicy::silent_after`], unless it has appeared on another
+//! connection by then.
 //!
 //! These are not breaks, and leave the lease to its TTL:
 //!
@@ -51,14 +52,13 @@ use crate::replica_api::ReplicaApi;
 
 /// A keepalive stream binds its leases once it has been open for this long.
 const BINDS_AFTER: Duration = Duration::from_secs(1);
-/// A stream without a request for this long after it opened belongs to a client that has reconnected. A
-/// client that starts to renew a lease sends its first request at once.
+/// A stream that sends no request for this long after it opened is taken for a reconnected client whose next
+/// renewal is not due yet. A client that starts to renew a lease sends its first request at once.
 const QUIET_PERIOD: Duration = Duration::from_millis(50);
 /// The timeout for sending a report to the leader. The report is then sent again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval between sweeps for expired bindings and reports.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// A gap this long between two polls means that this process was frozen.
+/// A pause this long between two polls means that this process was frozen, for example by `SIGSTOP`.
 const FROZEN_AFTER: Duration = Duration::from_secs(3);
 /// The time that a replica needs after a freeze to notice the connections that closed meanwhile.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -89,7 +89,7 @@ struct State {
     outbox: Outbox,
     last_sweep: Duration,
     last_poll: Duration,
-    /// Connections that ended before this time may have ended through this replica's own fault.
+    /// Connections that ended before this time are ignored: this replica was frozen or had no leader.
     unreliable_until: Duration,
 }
 
@@ -147,11 +147,11 @@ impl<R: ReplicaApi> HolderTracker<R> {
         if self.state().observed.insert(connection.id()) {
             connection.require_prompt_pongs();
             let (tracker, id, host) = (self.clone(), connection.id(), connection.host());
-            connection.when_ended(move |ended| tracker.ended(id, host, ended));
+            connection.when_ended(move |ended| tracker.on_end(id, host, ended));
         }
     }
 
-    fn ended(&self, connection: u64, host: u64, ended: Ended) {
+    fn on_end(&self, connection: u64, host: u64, ended: Ended) {
         let at = self.now();
         let mut state = self.state();
         state.observed.remove(&connection);
@@ -282,7 +282,6 @@ impl<R: ReplicaApi> HolderTracker<R> {
         }
     }
 
-    /// Sends reports to the leader until shutdown.
     pub(super) async fn run(self, shutdown: CancellationToken) {
         let mut leadership = self.inner.replica.leadership();
         let mut known_leader = leader_term(&leadership.borrow());
@@ -333,7 +332,6 @@ pub(super) struct TrackedStream<R: ReplicaApi> {
     tracker: HolderTracker<R>,
     connection: Connection,
     opened: Instant,
-    /// Whether the stream has received a request.
     has_request: Arc<AtomicBool>,
     /// The leases for which this stream has a binding.
     leases: BTreeSet<i64>,
@@ -352,7 +350,6 @@ impl<R: ReplicaApi> TrackedStream<R> {
         Arc::clone(&self.has_request)
     }
 
-    /// When [`Self::tick`] is next due.
     pub(super) fn next_tick(&self) -> Option<Instant> {
         match (self.is_quiet_checked, self.is_bound) {
             (false, _) => Some(self.opened + QUIET_PERIOD),
@@ -410,7 +407,6 @@ impl<R: ReplicaApi> TrackedStream<R> {
         }
     }
 
-    /// Records that the server, not the client, ends the stream.
     pub(super) fn close_by_server(mut self) {
         self.is_closed_by_server = true;
     }

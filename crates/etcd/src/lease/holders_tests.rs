@@ -1,4 +1,6 @@
-//! Tests of the reports that the leader receives when keepalive streams and their connections end.
+//! Tests of the reports that the leader receives when keepalive streams and their connections end. A lease is
+//! *bound* to a connection once its stream has been open for a second. If that connection breaks, the lease
+//! is reported, so that the leader can revoke it before its TTL.
 
 use std::time::Duration;
 
@@ -92,9 +94,9 @@ fn disconnect_reports(leases: &[i64]) -> Vec<HolderEventKind> {
 async fn the_leases_of_a_broken_connection_are_reported() {
     // How the connection ends, how long the stream was open, and the delay until the report.
     let cases = [
-        ("broken", Ended::Broken, 1_001, Some(ms(100))),
-        ("too short a stream", Ended::Broken, 900, None),
-        ("silent", Ended::Silent, 1_001, Some(ms(10_000))),
+        ("closed by the client", Ended::Broken, 1_001, Some(ms(100))),
+        ("stream open for under a second", Ended::Broken, 900, None),
+        ("pings are unanswered", Ended::Silent, 1_001, Some(ms(10_000))),
         ("closed by the server", Ended::Closed, 1_001, None),
     ];
     for (name, ended, open_ms, want) in cases {
@@ -199,7 +201,7 @@ async fn a_burst_of_broken_connections_is_not_reported() {
         assert_eq!(
             fixture.replica.holder_events().1,
             broken_count - want,
-            "leases left to their TTL"
+            "the number of unreported leases, which expire by TTL"
         );
         drop((streams, still_open));
     }
@@ -259,7 +261,7 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_ends_for_a_lost_leader_is_not_a_broken_connection() {
+async fn a_disconnect_after_the_replica_lost_the_leader_is_not_reported() {
     let fixture = Fixture::with_leases(&[7]);
     let served = ServedConnection::new(None);
     let stream = fixture.keep_alive_on(&served, &[7]);
@@ -290,12 +292,12 @@ async fn breaks_that_a_replica_finds_after_a_freeze_are_not_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_has_lost_the_leader_does_not_blame_silent_clients() {
+async fn a_replica_that_has_lost_the_leader_does_not_report_unresponsive_clients() {
     let fixture = Fixture::with_leases(&[7]);
     let served = ServedConnection::new(None);
     let stream = fixture.keep_alive_on(&served, &[7]);
     sleep(ms(2_000)).await;
-    // When its own network fails, a replica may miss a client's ping before it misses the leader.
+    // When its own network fails, a replica may notice unanswered pings before the loss of the leader.
     served.ended(Ended::Silent);
     stream.abort();
     sleep(ms(1_000)).await;

@@ -1,14 +1,14 @@
 //! Serves one `LeaseKeepAlive` stream.
 //!
-//! Responses are in request order, but renewals run concurrently, so ten thousand leases on one stream are as
-//! fast as ten thousand clients. If a renewal times out, the stream ends with etcd's error, and the client
+//! Responses are in request order, but renewals run concurrently, so many leases on one stream are renewed as
+//! fast as on separate streams. If a renewal times out, the stream ends with etcd's error, and the client
 //! opens another. The number of renewals in flight is bounded. At the limit the stream is not read, so flow
 //! control slows the client down.
 //!
 //! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::require_leader`]),
 //! even if it is idle. A stream of etcd's Go client ends sooner ([`crate::gate`]).
 //!
-//! With the lease policy, the stream also records which leases its connection renews ([`super::holders`]).
+//! If leases are revoked early on disconnect, `tracked` records which leases the connection renews.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,7 +29,6 @@ use crate::limits::KEEPALIVES_IN_FLIGHT_MAX;
 use crate::replica_api::ReplicaApi;
 use crate::{deadline, error, require_leader};
 
-/// The responses of a keepalive stream.
 pub(crate) type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
 /// Authorises and performs the renewals of one stream.

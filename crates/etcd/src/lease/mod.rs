@@ -42,9 +42,8 @@ pub(crate) struct Lease<R> {
     guard: Guard,
     /// Ends the keepalive streams, so that their clients move to another replica.
     shutdown: CancellationToken,
-    /// The longest TTL to grant, in seconds.
     ttl_max_s: Option<u64>,
-    /// `None` unless the lease policy has a grace period.
+    /// Reports broken client connections. `None` unless the policy revokes leases early on disconnect.
     tracker: Option<HolderTracker<R>>,
 }
 

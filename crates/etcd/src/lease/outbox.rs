@@ -1,9 +1,10 @@
-//! Queues the reports about lease holders that this replica sends to the leader.
+//! Queues this replica's reports to the leader about the connections of lease holders. The leader revokes a
+//! lease one grace period after its holder's connection breaks.
 //!
 //! A report is retried until a leader has received it, or [`UNSENT_MAX`] has passed. A new leader is sent the
-//! reports that may still matter: a break (a broken connection) until the grace period before its lease is
-//! revoked is certainly over, a reconnect for as long as any replica may still report an earlier break, and
-//! any of these that was in flight during the leader change.
+//! reports that may still matter: a break (`Disconnected`) until its grace period is certainly over, and a
+//! reconnect for as long as any replica may still report an earlier break. Reports in flight during the
+//! leader change are resent too.
 //!
 //! Times are durations since an arbitrary start, so this module needs no clock.
 
@@ -16,22 +17,19 @@ use crate::limits::HOLDER_EVENTS_MAX;
 
 /// A report that no leader has received for this long is out of date, and is dropped.
 const UNSENT_MAX: Duration = Duration::from_secs(30);
-/// The delay before a failed report is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// This long after the grace period, the leader has certainly acted on a break.
-const DECIDED_AFTER: Duration = Duration::from_secs(1);
+const GRACE_MARGIN: Duration = Duration::from_secs(1);
 
 /// An event on a lease holder's connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) connection: u64,
     pub(super) host: u64,
-    /// When it happened.
     pub(super) at: Duration,
     pub(super) what: HolderEventKind,
 }
 
-/// The reports that are pending, in flight, or kept for a new leader.
 #[derive(Debug)]
 pub(super) struct Outbox {
     grace: Duration,
@@ -69,8 +67,7 @@ impl Outbox {
         }
     }
 
-    /// Adds a report to send no earlier than `due`. Returns false, and drops the report, if the outbox is
-    /// full.
+    /// Adds a report to send no earlier than `due`. If the outbox is full, drops it and returns false.
     pub(super) fn put(&mut self, report: Report, due: Duration) -> bool {
         if self.items.len() >= HOLDER_EVENTS_MAX {
             return false;
@@ -136,13 +133,12 @@ impl Outbox {
             .retain(|_, item| !matches!(item.report.what, HolderEventKind::Disconnected(_)));
     }
 
-    /// Drops the reports that are out of date.
     pub(super) fn sweep(&mut self, now: Duration) {
         let (grace, retention) = (self.grace, self.retention);
         self.items.retain(|_, item| {
             let expires_at = |delivered_at: Duration| match item.report.what {
                 HolderEventKind::Renewed(_) => delivered_at,
-                HolderEventKind::Disconnected(_) => delivered_at + grace + DECIDED_AFTER,
+                HolderEventKind::Disconnected(_) => delivered_at + grace + GRACE_MARGIN,
                 HolderEventKind::Reconnected => item.report.at + retention,
             };
             match item.state {
@@ -222,7 +218,7 @@ mod tests {
             ("a break past its grace period", DISCONNECTED, 2_200, false),
             ("a recent reconnect", RECONNECTED, 16_099, true),
             ("an old reconnect", RECONNECTED, 16_100, false),
-            ("a binding, which the caller adds again", RENEWED, 200, false),
+            ("a renewal, which the caller adds again", RENEWED, 200, false),
         ];
         for (name, what, change_ms, want) in cases {
             let mut outbox = outbox(what, 100);
@@ -266,6 +262,6 @@ mod tests {
         }
         assert!(!outbox.put(report, ms(0)));
         assert_eq!(outbox.len(), HOLDER_EVENTS_MAX);
-        assert_eq!(outbox.take(ms(0), 100).len(), 100, "a batch is limited");
+        assert_eq!(outbox.take(ms(0), 100).len(), 100, "at most `max` reports");
     }
 }

@@ -8,8 +8,8 @@ use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 
 use crate::limits::LEASE_TTL_S_MIN;
 
-/// The shortest grace period. etcd's Go client waits 500 ms before it reopens its keepalive stream, and the
-/// request then needs time to arrive.
+/// The lower limit of [`LeasePolicy::orphan_grace`]. etcd's Go client waits 500 ms before it reopens its
+/// keepalive stream, and the request then needs time to arrive.
 pub const ORPHAN_GRACE_MIN: Duration = Duration::from_millis(800);
 /// The upper limit of both `orphan_grace` and `silent_after`.
 const ORPHAN_GRACE_MAX: Duration = Duration::from_secs(600);
@@ -126,8 +126,8 @@ mod tests {
             ..off
         };
         let cases = [
-            ("off", off, None),
-            ("the shortest grace", grace(800), None),
+            ("the default policy", off, None),
+            ("the minimum grace period", grace(800), None),
             (
                 "a grace period below the minimum",
                 grace(799),
@@ -145,9 +145,9 @@ mod tests {
                 grace(600_001),
                 Some("lease.orphan_grace: 600 s is too long"),
             ),
-            ("a short silence", silent(1_000), None),
+            ("the minimum silent_after", silent(1_000), None),
             (
-                "too short a silence",
+                "silent_after below the minimum",
                 silent(999),
                 Some("lease.silent_after: 999 ms is out of range; use 1 s to 600 s"),
             ),

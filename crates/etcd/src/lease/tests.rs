@@ -190,7 +190,7 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         );
     }
 
-    lease.replica.lose_leader();
+    lease.replica.lose_leader(); // No leader for longer than a failover takes.
     for mut responses in [idle, waiting, open(true, &[7])] {
         let status = responses.next().await.unwrap().expect_err("no leader");
         assert_eq!(
@@ -221,6 +221,7 @@ async fn a_keepalive_response_has_the_revision_from_before_the_renewal() {
 async fn lease_requests_need_permission_for_the_attached_keys() {
     let lease = service();
     let kv = Kv::new(lease.replica.clone(), Guard::new());
+    // The user "one" may read the keys from "a" up to "m", and write those from "a" up to "c".
     enable_auth(&lease.replica);
     let denied = || failure(Code::PermissionDenied, "etcdserver: permission denied");
     let grant = |user, id| lease.lease_grant(request_as(user, LeaseGrantRequest { id, ttl: 60 }));

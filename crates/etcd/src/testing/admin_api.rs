@@ -9,7 +9,7 @@ use super::TestReplica;
 use crate::admin_api::{AdminApi, Membership, SnapshotFile};
 use crate::convert::maintenance::RaftStatus;
 
-/// Members `r1`, ... with these node ids.
+/// Builds a membership from node ids. Node 1 is named `r1`, and so on.
 pub(crate) fn membership(voters: &[u64], learners: &[u64]) -> Membership {
     let member = |node: u64| Member {
         node: NodeId(node),
@@ -28,7 +28,6 @@ pub(crate) fn membership(voters: &[u64], learners: &[u64]) -> Membership {
 pub(super) struct State {
     membership: Membership,
     leader: Option<NodeId>,
-    /// The error that membership changes fail with, if one is injected.
     change_error: Option<MemberError>,
     /// The node that becomes leader instead of a transfer's target.
     transfer_winner: Option<NodeId>,

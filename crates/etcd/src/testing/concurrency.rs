@@ -16,7 +16,7 @@ use crate::lease::policy::LeasePolicy;
 use crate::replica_api::ReplicaApi;
 use crate::watch::Watch;
 
-/// The wait queues on an in-memory replica, with the task that distributes changes.
+/// The queues of lock and election waiters on an in-memory replica, with the task that notifies watchers.
 pub(crate) struct Fixture {
     pub(crate) replica: TestReplica,
     pub(crate) queues: Arc<WaitQueues<TestReplica>>,

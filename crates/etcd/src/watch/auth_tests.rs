@@ -1,18 +1,18 @@
-//! Watches on a replica whose local state is older than the cluster's.
+//! Tests the permission checks of watches on a replica that lags or has no leader.
 
 use quorate_replica::Unavailable;
 use tonic::Code;
 
-use super::testing::{on, serve};
+use super::testing::{from_now, serve};
 use crate::auth::testing::{as_root, enable_auth};
 use crate::testing::{TestReplica, put_command};
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_replica_checks_a_new_watch_against_the_current_state() {
     let fixture = serve(TestReplica::new()).await;
-    fixture.replica.start_lagging(false);
+    fixture.replica.start_lagging(false); // The replica does not know that it lags.
     enable_auth(&fixture.replica);
-    let reason = fixture.client().create_rejected(on("a", "")).await;
+    let reason = fixture.client().create_rejected(from_now("a", "")).await;
     assert!(reason.ends_with("user name is empty"), "{reason}");
 }
 
@@ -21,7 +21,7 @@ async fn a_watch_created_without_a_leader_ends_when_authentication_turns_out_to_
     let fixture = serve(TestReplica::new()).await;
     fixture.replica.fail_with(Unavailable::TimedOut);
     let mut client = fixture.client();
-    client.create(on("a", "")).await;
+    client.create(from_now("a", "")).await;
     fixture.replica.recover();
     fixture.replica.put(&[("a", "public")]);
     assert_eq!(client.next().await.events.len(), 1);

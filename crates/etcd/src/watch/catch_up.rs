@@ -1,4 +1,4 @@
-//! Reads the history for the unsynced watches of a stream, all together and one page at a time.
+//! Reads the history, one page at a time, for all watches of a stream that are behind (unsynced).
 //!
 //! A page is bounded in the revisions that it scans and in the matches that it returns. A watch that has
 //! caught up continues with live events, and misses or repeats none. A watch on a compacted revision is
@@ -39,7 +39,7 @@ pub(super) fn read(watches: &mut Watches, image: &Image) -> Page {
     let oldest_retained = image.kv_history_floor();
     let mut page = Page {
         ended: watches.end_compacted(oldest_retained),
-        // The history starts after the compacted revision if this replica lacks that revision's changes.
+        // `oldest_retained` is the higher one if this replica lacks the changes of the compacted revision.
         compacted: image.kv_compacted().max(oldest_retained),
         ..Page::default()
     };

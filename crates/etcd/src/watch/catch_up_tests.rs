@@ -1,4 +1,4 @@
-//! Tests of reading the history in pages.
+//! Tests of how watches that are behind (unsynced) read the history in pages.
 
 use quorate_kv::KvCommand;
 use quorate_machine::Command;
@@ -96,7 +96,7 @@ fn a_page_is_bounded_and_the_next_one_continues() {
 fn a_watch_below_the_retained_history_ends() {
     let replica = replica_with_history();
     replica.compact(5);
-    let replica = replica.restored();
+    let replica = replica.restored(); // A snapshot restore drops the compacted changes.
     let mut watches = unsynced(&[(1, "b", "", 4), (2, "b", "", 6), (3, "x", "", 2)]);
     let page = read(&mut watches, &replica.image());
     let mut ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
@@ -134,7 +134,7 @@ fn a_watch_at_the_compacted_revision_gets_the_same_changes_after_a_snapshot() {
 #[test]
 fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
     let replica = TestReplica::new();
-    // The deletion, revision 7, is too large for a snapshot to keep.
+    // A snapshot normally keeps the changes of the compacted revision, but this deletion is too large.
     let value = "v".repeat(1 << 20);
     replica.apply_all(["a", "b", "c", "d", "e"].map(|key| put_command(key, &value)));
     replica.apply_all([delete_command("a", "z"), put_command("a", "again")]);

@@ -42,7 +42,6 @@ impl EventFilter {
     }
 }
 
-/// The events that a change set produces for one watch.
 pub(super) fn events<'a>(
     set: &'a ChangeSet,
     keys: &'a Keys,
@@ -139,7 +138,8 @@ mod tests {
         }
     }
 
-    /// `+key=value@<create revision>.<mod revision>v<version>` for a put, and `-` for a deletion.
+    /// `+key=value@<create revision>.<mod revision>v<version>` for a put, `-` for a deletion, and `was` for
+    /// `prev_kv`.
     fn format_event(event: &Event) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let kv = event.kv.as_ref().expect("every event has a key");
@@ -165,7 +165,7 @@ mod tests {
     fn events_match_the_watchs_keys_and_filters() {
         use FilterType::{Nodelete, Noput};
         let cases: Vec<(&str, (&str, &str), Vec<i32>, bool, Vec<&str>)> = vec![
-            ("a key", ("a", ""), vec![], false, vec!["+a=1@9.9v1"]),
+            ("a new key", ("a", ""), vec![], false, vec!["+a=1@9.9v1"]),
             (
                 "a new key has no prev_kv",
                 ("a", ""),
@@ -174,10 +174,10 @@ mod tests {
                 vec!["+a=1@9.9v1"],
             ),
             ("unchanged key", ("x", ""), vec![], false, vec![]),
-            ("prev_kv", ("b", ""), vec![], true, vec!["+b=2@3.9v7 was 1@5"]),
+            ("an update", ("b", ""), vec![], true, vec!["+b=2@3.9v7 was 1@5"]),
             ("a deletion", ("c", ""), vec![], false, vec!["-c=@0.9v0"]),
             (
-                "a deletion, and prev_kv",
+                "a deletion with prev_kv",
                 ("c", ""),
                 vec![],
                 true,
@@ -191,21 +191,21 @@ mod tests {
                 vec!["+a=1@9.9v1", "+b=2@3.9v7", "-c=@0.9v0", "-d=@0.9v0", "+d=5@9.9v1"],
             ),
             (
-                "no puts",
+                "puts are filtered out",
                 ("a", "\0"),
                 vec![Noput as i32],
                 false,
                 vec!["-c=@0.9v0", "-d=@0.9v0"],
             ),
             (
-                "no deletions",
+                "deletions are filtered out",
                 ("c", "e"),
                 vec![Nodelete as i32],
                 false,
                 vec!["+d=5@9.9v1"],
             ),
             (
-                "no puts and no deletions",
+                "puts and deletions are filtered out",
                 ("", "\0"),
                 vec![Nodelete as i32, Noput as i32],
                 true,
@@ -228,7 +228,7 @@ mod tests {
         ];
         let set = set();
         for (case, (key, range_end), filters, with_prev_kv, want) in cases {
-            let keys = Keys::of(key.as_bytes(), range_end.as_bytes()).unwrap();
+            let keys = Keys::parse(key.as_bytes(), range_end.as_bytes()).unwrap();
             let got: Vec<_> = events(&set, &keys, EventFilter::new(&filters, with_prev_kv)).collect();
             assert_eq!(got.iter().map(format_event).collect::<Vec<_>>(), want, "{case}");
         }

@@ -24,7 +24,7 @@ pub(super) fn fragments(response: WatchResponse, bytes_max: usize) -> VecDeque<W
     let mut parts = VecDeque::new();
     let (mut part, mut bytes) = (empty.clone(), empty_bytes);
     for event in events {
-        // In a message, an event has a tag and its length before it.
+        // Count the event's protobuf tag and length prefix too.
         let length = event.encoded_len();
         let event_bytes = 1 + encoded_len_varint(length as u64) + length;
         if !part.events.is_empty() && bytes + event_bytes >= bytes_max {
@@ -71,6 +71,7 @@ mod tests {
 
     #[test]
     fn only_an_oversized_response_is_split() {
+        // The value size of each event, and the expected number of events in each fragment.
         let cases: [(&str, &[usize], &[usize]); 7] = [
             ("a small response", &[10, 10, 10], &[3]),
             ("no events", &[], &[0]),

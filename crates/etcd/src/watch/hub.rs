@@ -1,9 +1,9 @@
 //! Distributes each change to the streams that watch its key.
 //!
-//! One task reads each change set once, however many watches there are, and finds the interested streams in
-//! an index. It never waits for a stream. After a stream has subscribed to keys and then taken an image (a
-//! read-only view of the state), it receives every newer change to those keys. The numbers of streams and
-//! watches, and the total size of their keys, are bounded per replica.
+//! One task reads each change set (the changes of one revision) once, however many watches there are, and
+//! finds the interested streams in an index. It never waits for a stream. After a stream has subscribed to
+//! keys and then taken an image (a read-only view of the state), it receives every newer change to those
+//! keys. The numbers of streams and watches, and the total size of their keys, are bounded per replica.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -47,7 +47,6 @@ impl Default for Limits {
     }
 }
 
-/// A limit on streams, watches or watched key bytes is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LimitReached;
 
@@ -63,7 +62,7 @@ pub(super) struct Hub {
     subscriptions: Mutex<Subscriptions>,
     /// All revisions up to this one have been distributed.
     distributed: watch::Sender<Revision>,
-    opened: Notify,
+    stream_opened: Notify,
 }
 
 #[derive(Default)]
@@ -106,11 +105,10 @@ impl Hub {
             limits,
             subscriptions: Mutex::default(),
             distributed: watch::Sender::default(),
-            opened: Notify::new(),
+            stream_opened: Notify::new(),
         })
     }
 
-    /// Registers a new stream.
     pub(super) fn open(self: &Arc<Self>) -> Result<Feed, LimitReached> {
         let mut subscriptions = self.subscriptions();
         if subscriptions.inboxes.len() >= self.limits.streams {
@@ -121,7 +119,7 @@ impl Hub {
         let inbox = Arc::<Inbox>::default();
         subscriptions.inboxes.insert(stream, Arc::clone(&inbox));
         drop(subscriptions);
-        self.opened.notify_one();
+        self.stream_opened.notify_one();
         Ok(Feed {
             hub: Arc::clone(self),
             stream,
@@ -141,12 +139,12 @@ impl Hub {
         let mut next = None;
         loop {
             if self.subscriptions().inboxes.is_empty() {
-                // There are no streams, so avoid holding images, which force writes to copy. The next stream
-                // starts from the history.
+                // There are no streams, so take no images: while one exists, writes must copy the data that
+                // it shares. The next stream catches up from the history.
                 next = None;
                 let ended = async { while revisions.changed().await.is_ok() {} };
                 tokio::select! {
-                    () = self.opened.notified() => continue,
+                    () = self.stream_opened.notified() => continue,
                     () = ended => return,
                 }
             }
@@ -271,7 +269,6 @@ impl Feed {
         *self.distributed.borrow()
     }
 
-    /// A receiver for waiting until a revision has been distributed.
     pub(super) fn distribution(&self) -> watch::Receiver<Revision> {
         self.distributed.clone()
     }

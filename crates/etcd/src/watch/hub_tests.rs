@@ -1,4 +1,5 @@
-//! Tests of which changes the hub delivers to which streams.
+//! Tests of which changes the hub, the dispatcher of watch events, delivers to which streams. A *gap* tells a
+//! stream that it missed changes and must read them from the history.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -11,7 +12,7 @@ use crate::testing::TestReplica;
 use crate::watch::inbox::Update;
 
 fn keys(key: &str, range_end: &str) -> Keys {
-    Keys::of(key.as_bytes(), range_end.as_bytes()).unwrap()
+    Keys::parse(key.as_bytes(), range_end.as_bytes()).unwrap()
 }
 
 /// A stream with watches on these keys.
@@ -81,7 +82,7 @@ async fn a_stream_opened_before_the_hub_starts_is_told_that_it_missed_changes() 
     let late = feed(&hub, &[("a", "")]);
     replica.put(&[("a", "2")]);
     hub.distribute_from(Some(next), &replica.image()).await;
-    // The early stream gets only a gap, so each of its watches reads the history from its own next revision.
+    // The early stream gets only a gap from revision 0, so its watches read everything from the history.
     assert_eq!(read(&early), (vec![], Some(0)));
     assert_eq!(read(&late), (vec![3], None));
 }

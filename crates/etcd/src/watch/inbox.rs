@@ -1,4 +1,4 @@
-//! The bounded queue of change sets from the hub to one stream.
+//! The bounded queue of change sets (one per revision) from the dispatcher (hub) to one watch stream.
 //!
 //! The hub never waits for a slow stream. The queue is bounded in sets and in bytes. When it overflows, the
 //! stream learns the first revision that it missed, and reads the history from there. All streams share the
@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 
 use crate::limits::{WATCH_QUEUE_BYTES, WATCH_QUEUE_SETS};
 
-/// The updates that wait for one stream.
 #[derive(Default)]
 pub(super) struct Inbox {
     queue: Mutex<Queue>,
@@ -24,13 +23,11 @@ pub(super) struct Inbox {
 struct Queue {
     sets: VecDeque<(Arc<ChangeSet>, usize)>,
     bytes: usize,
-    /// The newest revision that was delivered.
     newest: Revision,
     /// The first revision that was missed. Nothing more is queued until the stream has received the `Gap`.
     gap_from: Option<Revision>,
 }
 
-/// A message from the hub to a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Update {
     /// A change set that matches some of the stream's watches.
@@ -128,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_come_once_and_in_order() {
+    fn sets_are_received_in_order_and_without_duplicates() {
         let inbox = Inbox::default();
         assert!(inbox.recv().now_or_never().is_none());
         for revision in [2, 2, 5, 5, 7] {
@@ -143,6 +140,7 @@ mod tests {
     #[test]
     fn an_overflow_reports_the_first_missed_revision() {
         let count = WATCH_QUEUE_SETS as u64;
+        // The delivered `(revision, bytes)`, the revisions that are queued, and the first missed revision.
         let cases: [(&str, Vec<(u64, usize)>, Vec<u64>, Option<u64>); 4] = [
             (
                 "too many sets",

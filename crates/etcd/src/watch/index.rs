@@ -108,7 +108,7 @@ mod tests {
             (6, "", "\0"),
             (7, "b", "c"),
         ];
-        let keys = |key: &str, end: &str| Keys::of(key.as_bytes(), end.as_bytes()).unwrap();
+        let keys = |key: &str, end: &str| Keys::parse(key.as_bytes(), end.as_bytes()).unwrap();
         let mut index = Index::default();
         for (subscriber, key, end) in watches {
             index.insert(&keys(key, end), subscriber);

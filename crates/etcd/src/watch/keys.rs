@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 
-/// A single key, or a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Keys {
     One(Bytes),
@@ -27,7 +26,7 @@ pub(super) enum RangeEnd {
 }
 
 impl RangeEnd {
-    /// Whether `key` is before the end.
+    /// Whether this end is after `key`, so that it does not exclude the key.
     pub(super) fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => *key < **end,
@@ -45,7 +44,7 @@ impl Range {
 impl Keys {
     /// Parses a request's `key` and `range_end`. `None` if the range is empty. An empty key means the
     /// smallest key.
-    pub(super) fn of(key: &[u8], range_end: &[u8]) -> Option<Self> {
+    pub(super) fn parse(key: &[u8], range_end: &[u8]) -> Option<Self> {
         let key: &[u8] = if key.is_empty() { &[0] } else { key };
         let first = Bytes::copy_from_slice(key);
         let end = match range_end {
@@ -106,7 +105,7 @@ mod tests {
             (b"b", b"a", None),
         ];
         for (key, range_end, want) in cases {
-            let keys = Keys::of(key, range_end);
+            let keys = Keys::parse(key, range_end);
             assert_eq!(keys.is_some(), want.is_some(), "{key:?} to {range_end:?}");
             let (Some(keys), Some((inside, outside))) = (keys, want) else {
                 continue;
@@ -119,7 +118,7 @@ mod tests {
             }
             let (key, range_end) = keys.bounds();
             assert_eq!(keys.bytes(), key.len() + range_end.len());
-            assert_eq!(Keys::of(&key, &range_end), Some(keys));
+            assert_eq!(Keys::parse(&key, &range_end), Some(keys));
         }
     }
 }

@@ -49,7 +49,6 @@ use hub::{Hub, LimitReached, Limits};
 use notifier::KeyNotifier;
 use stream::{StreamContext, WatchStream};
 
-/// The `Watch` service of one replica.
 pub(crate) struct Watch<R> {
     replica: R,
     guard: Guard,
@@ -88,7 +87,7 @@ impl<R: ReplicaApi> Watch<R> {
         }
     }
 
-    /// A function that counts the open watches.
+    /// Returns a function that counts the open watches, for metrics.
     pub(crate) fn counter(&self) -> Box<dyn Fn() -> usize + Send + Sync> {
         let hub = Arc::clone(&self.hub);
         Box::new(move || hub.watch_count())

@@ -17,16 +17,16 @@ impl KeyNotifier {
     }
 
     pub(crate) fn subscribe(&mut self, key: &[u8]) -> Result<(), LimitReached> {
-        Keys::of(key, &[]).map_or(Ok(()), |keys| self.0.subscribe(&keys))
+        Keys::parse(key, &[]).map_or(Ok(()), |keys| self.0.subscribe(&keys))
     }
 
     pub(crate) fn unsubscribe(&mut self, key: &[u8]) {
-        if let Some(keys) = Keys::of(key, &[]) {
+        if let Some(keys) = Keys::parse(key, &[]) {
             self.0.unsubscribe(&keys);
         }
     }
 
-    /// Waits until one of the keys has changed. Cancel-safe.
+    /// Waits until one of the subscribed keys has changed. Cancel-safe.
     pub(crate) async fn changed(&self) {
         self.0.inbox().recv().await;
     }

@@ -1,9 +1,9 @@
 //! The responses that a stream has yet to send.
 //!
 //! Responses are built one at a time from shared change sets, when the client can take them. So a change that
-//! matches ten thousand watches of a stream costs one id for each. The fragments of a response are never
-//! interleaved with other responses, and a change that a watch filters out produces no response. The stream
-//! takes no new input until this queue is empty, which bounds its size.
+//! matches ten thousand watches of a stream takes only one watch id of memory per watch. The fragments of a
+//! response are never interleaved with other responses, and a change that a watch filters out produces no
+//! response. The stream takes no new input until this queue is empty, which bounds its size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,6 @@ use super::watches::{WatchId, Watches};
 use crate::convert::header::HeaderFields;
 use crate::limits::{MESSAGE_BYTES_MAX, WATCH_RESPONSE_BYTES, WATCH_RESPONSE_REVISIONS};
 
-/// A stream's queue of responses and event batches.
 #[derive(Default)]
 pub(super) struct Outgoing {
     responses: VecDeque<WatchResponse>,
@@ -31,8 +30,7 @@ pub(super) struct Outgoing {
 pub(super) enum Batch {
     /// One live change set, for several watches.
     Live(Arc<ChangeSet>, IntoIter<WatchId>),
-    /// Several change sets from the history, for one watch, and the revision up to which the history was
-    /// read.
+    /// Change sets from the history for one watch, and the revision up to which the history was read.
     History(WatchId, IntoIter<Arc<ChangeSet>>, Revision),
 }
 
@@ -45,7 +43,7 @@ impl Outgoing {
         self.responses.push_back(response);
     }
 
-    /// Queues a batch of events after all other responses.
+    /// Queues a batch of events. Events are sent after all responses queued with `push`.
     pub(super) fn push_events(&mut self, fields: HeaderFields, batch: Batch) {
         self.batches.push_back((fields, batch));
     }
@@ -69,7 +67,7 @@ impl Outgoing {
         let Some(watch) = watches.get_mut(id).filter(|_| !events.is_empty()) else {
             return;
         };
-        watch.is_quiet = false;
+        watch.is_idle = false;
         let response = WatchResponse {
             header: Some(header),
             watch_id: id,
@@ -85,8 +83,7 @@ impl Outgoing {
 }
 
 impl Batch {
-    /// The watch id, the events (possibly none) and the header revision of the next response. `None` when the
-    /// batch is exhausted.
+    /// Returns the watch id, events (possibly none) and header revision of the next response, if any.
     fn next(&mut self, watches: &mut Watches) -> Option<(WatchId, Vec<Event>, Revision)> {
         match self {
             Self::Live(set, ids) => {

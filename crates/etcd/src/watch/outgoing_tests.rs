@@ -23,7 +23,7 @@ fn watches(list: &[(WatchId, &str, bool, &[i32])]) -> Watches {
         let watch = Watch {
             filter: EventFilter::new(filters, false),
             fragment: *fragment,
-            notify: true,
+            progress_notify: true,
             ..watch(key, "", 1)
         };
         watches.add(*id, watch, false);
@@ -63,15 +63,15 @@ fn drain(outgoing: &mut Outgoing, watches: &mut Watches) -> Vec<(WatchId, i64, u
 }
 
 #[test]
-fn a_live_change_reaches_each_matching_watch() {
+fn a_live_change_is_sent_to_each_watch_that_does_not_filter_it_out() {
     let noput: &[i32] = &[FilterType::Noput as i32];
     let mut watches = watches(&[(1, "a", false, &[]), (2, "a", false, noput), (3, "b", false, &[])]);
     let mut outgoing = Outgoing::default();
     let ids = vec![1, 2, 3, 99].into_iter();
     outgoing.push_events(FIELDS, Batch::Live(set(7, &["a", "a", "b"], 1), ids));
     assert_eq!(drain(&mut outgoing, &mut watches), [(1, 7, 2), (3, 7, 1)]);
-    let quiet = [1, 2, 3].map(|id| watches.get(id).map(|watch| watch.is_quiet));
-    assert_eq!(quiet, [Some(false), Some(true), Some(false)]);
+    let idle = [1, 2, 3].map(|id| watches.get(id).map(|watch| watch.is_idle));
+    assert_eq!(idle, [Some(false), Some(true), Some(false)]);
 }
 
 #[test]
@@ -85,12 +85,12 @@ fn history_is_sent_in_whole_revisions_and_bounded_responses() {
             vec![(1, 9_999, 3)],
         ),
         (
-            "many revisions",
+            "a response ends at the revision limit",
             (2..many + 5).map(|revision| set(revision, &["a"], 1)).collect(),
             vec![(1, WATCH_RESPONSE_REVISIONS as i64 + 1, 1_000), (1, 9_999, 3)],
         ),
         (
-            "many bytes",
+            "a response ends at the byte limit",
             (2..7).map(|revision| set(revision, &["a"], half)).collect(),
             vec![(1, 3, 2), (1, 5, 2), (1, 9_999, 1)],
         ),
@@ -114,7 +114,7 @@ fn history_is_sent_in_whole_revisions_and_bounded_responses() {
 }
 
 #[test]
-fn fragments_are_not_mixed_with_anything_else() {
+fn fragments_are_not_interleaved_with_other_responses() {
     let mut watches = watches(&[(1, "a", true, &[]), (2, "a", false, &[])]);
     let mut outgoing = Outgoing::default();
     let large = set(4, &["a", "a", "a"], 1 << 20);

@@ -2,7 +2,8 @@
 //!
 //! A notification is sent only after each watch that it covers has received all events up to its revision. A
 //! progress request gets a revision no lower than the replica's at the time of the request. While a watch is
-//! unsynced, etcd ignores the request, whereas here the response waits until all watches are synced.
+//! unsynced (still reading the history), etcd ignores the request, whereas here the response waits until all
+//! watches are synced.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +14,8 @@ use super::watches::{WatchId, Watches};
 /// The watch id of a notification for all watches of a stream.
 pub(super) const ALL: WatchId = -1;
 
-/// The progress notifications that a stream has yet to send.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Whether the client has requested progress.
     is_requested: bool,
     /// The watches whose periodic notification is due.
     due: BTreeSet<WatchId>,
@@ -34,11 +33,11 @@ impl Progress {
     /// Schedules a notification for each `progress_notify` watch without events since the last tick.
     pub(super) fn tick(&mut self, watches: &mut Watches, revision: Revision) {
         for (id, watch) in watches.live_mut() {
-            if watch.notify {
-                if watch.is_quiet {
+            if watch.progress_notify {
+                if watch.is_idle {
                     self.due.insert(id);
                 }
-                watch.is_quiet = true;
+                watch.is_idle = true;
             }
         }
         if !self.due.is_empty() {
@@ -51,8 +50,7 @@ impl Progress {
         self.target
     }
 
-    /// Returns the watch ids to notify, given that the synced watches have received everything up to
-    /// `revision`.
+    /// Returns the watch ids to notify, given that synced watches have all events up to `revision`.
     pub(super) fn report(&mut self, watches: &Watches, revision: Revision) -> Vec<WatchId> {
         if self.target.is_none_or(|target| revision < target) {
             return Vec::new();
@@ -88,7 +86,7 @@ mod tests {
         let mut watches = Watches::default();
         for (id, start, is_behind, notify) in list {
             let mut watch = watch("a", "", *start);
-            watch.notify = *notify;
+            watch.progress_notify = *notify;
             watches.add(*id, watch, *is_behind);
         }
         watches
@@ -96,6 +94,8 @@ mod tests {
 
     #[test]
     fn a_progress_request_waits_until_all_watches_are_synced() {
+        // Progress is requested at revision 9. Each case has the watches, the delivered revision, the ids to
+        // notify, and whether the request is finished.
         let cases: Vec<(&str, Watches, u64, Vec<WatchId>, bool)> = vec![
             (
                 "all watches are synced",
@@ -152,7 +152,7 @@ mod tests {
             (5, 0, false, true),
         ]);
         let mut progress = Progress::default();
-        watches.get_mut(5).unwrap().is_quiet = false;
+        watches.get_mut(5).unwrap().is_idle = false;
         progress.tick(&mut watches, Revision(9));
         assert_eq!(progress.target(), Some(Revision(9)));
         assert_eq!(progress.report(&watches, Revision(8)), [0; 0]);

@@ -67,14 +67,12 @@ impl<V> Ranges<V> {
         remove(&mut self.root, range)
     }
 
-    /// Calls `visit` with the value of every range that `key` lies in.
     pub(super) fn for_each_containing<'a>(&'a self, key: &[u8], visit: &mut impl FnMut(&'a V)) {
         for_each_containing(self.root.as_deref(), key, visit);
     }
 }
 
 impl<V> Node<V> {
-    /// Recomputes `max_end` after a child has changed.
     fn update_max_end(&mut self) {
         let children = [&self.left, &self.right].into_iter().flatten();
         let furthest = children.map(|node| &node.max_end).fold(&self.range.end, Ord::max);
@@ -203,7 +201,7 @@ mod tests {
             .map_or(0, |node| 1 + depth(&node.left).max(depth(&node.right)))
     }
 
-    fn check<V>(tree: &Tree<V>) {
+    fn check_invariants<V>(tree: &Tree<V>) {
         let Some(node) = tree else {
             return;
         };
@@ -216,8 +214,8 @@ mod tests {
             .flatten()
             .any(|child| child.max_end == node.max_end);
         assert!(is_end_of_a_child || node.max_end == node.range.end);
-        check(&node.left);
-        check(&node.right);
+        check_invariants(&node.left);
+        check_invariants(&node.right);
     }
 
     #[test]
@@ -241,7 +239,7 @@ mod tests {
                 ranges.insert(range.clone(), step);
                 assert_eq!(list.insert(range, step), None);
             }
-            check(&ranges.root);
+            check_invariants(&ranges.root);
             let key = random.below(100).to_be_bytes();
             let mut found = Vec::new();
             ranges.for_each_containing(&key, &mut |value| found.push(*value));

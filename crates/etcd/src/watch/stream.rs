@@ -41,16 +41,14 @@ use crate::rejection::WatchRejection;
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
 
-/// The watch id in the response to a rejected create request.
 const INVALID_WATCH_ID: WatchId = -1;
-/// Revision 1 is the empty keyspace and has no events, so a watch loses nothing if it is compacted.
+/// The first revision with events. Watches start no earlier, so compacting revision 1 cancels none.
 const FIRST_WRITE: Revision = Revision(2);
 
 pub(super) struct StreamContext<R> {
     pub(super) replica: R,
     /// Checks the caller's permissions.
     pub(super) guard: Guard,
-    /// The credentials with which the client opened the stream.
     pub(super) credentials: Credentials,
     /// The stream's subscription at the hub, which distributes live changes.
     pub(super) feed: Feed,
@@ -80,9 +78,8 @@ pub(super) struct WatchStream<R, S> {
 enum Wakeup {
     Request(Option<Result<WatchRequest, Status>>),
     Update(Update),
-    /// The unsynced watches can read another page.
+    /// The watches that are behind (unsynced) can read another page of the history.
     CatchUp,
-    /// Periodic progress notifications are due.
     Tick,
     /// The hub has distributed the revision that a progress notification waits for.
     Distributed,
@@ -218,9 +215,9 @@ where
         }
     }
 
-    /// Ends the stream so that its watches resume on another replica. A client resumes each watch after its
-    /// last response, and for an idle watch that revision may be compacted. So such a watch first gets a
-    /// progress notification.
+    /// Ends the stream so that its watches resume on another replica. A client resumes each watch from the
+    /// revision of its last response, which for an idle watch may be compacted by now. So such a watch first
+    /// gets a progress notification with a current revision.
     fn end_for_reconnect(&mut self, status: Status) -> Result<(), Status> {
         let compacted = self.image()?.kv_compacted();
         // Read the revision before checking the inbox, as in `report_progress`.
@@ -245,8 +242,8 @@ where
         }
     }
 
-    /// Reads the setting from the state, because the cached [`ReplicaApi::auth_is_on`] can lag behind the
-    /// events of a batch that is being applied.
+    /// Whether authentication may be on. Reads the state itself, because the cached
+    /// [`ReplicaApi::auth_is_on`] can lag behind the events of a batch that is being applied.
     fn may_auth_be_enabled(&self) -> bool {
         match self.image() {
             Ok(image) => image.kv_auth().is_on(),
@@ -260,7 +257,7 @@ where
         permitted: Result<(), WatchRejection>,
     ) -> Result<(), Status> {
         let subscribed = self.subscribe(request, permitted);
-        // Take the image after subscribing, so that the hub delivers every newer change.
+        // Take the view of the state after subscribing, so that the hub delivers every newer change.
         let image = self.image()?;
         let response = WatchResponse {
             created: true,
@@ -281,7 +278,6 @@ where
         Ok(())
     }
 
-    /// Validates a create request, and subscribes to its keys.
     fn subscribe(
         &mut self,
         request: &WatchCreateRequest,
@@ -289,7 +285,7 @@ where
     ) -> Result<(WatchId, Watch), WatchRejection> {
         let start = u64::try_from(request.start_revision).map_err(|_| WatchRejection::Compacted)?;
         permitted?;
-        let keys = Keys::of(&request.key, &request.range_end).ok_or(WatchRejection::EmptyRange)?;
+        let keys = Keys::parse(&request.key, &request.range_end).ok_or(WatchRejection::EmptyRange)?;
         if self.watches.len() >= WATCHES_PER_STREAM_MAX {
             return Err(WatchRejection::TooManyOnStream);
         }
@@ -304,8 +300,8 @@ where
             keys,
             filter: EventFilter::new(&request.filters, request.prev_kv),
             fragment: request.fragment,
-            notify: request.progress_notify,
-            is_quiet: true,
+            progress_notify: request.progress_notify,
+            is_idle: true,
             start: Revision(start),
             next: Revision(start).max(FIRST_WRITE),
         };
@@ -404,17 +400,15 @@ struct Caller<R> {
     credentials: Credentials,
 }
 
-/// The result of authorising a watch.
-struct Checked {
+struct AuthCheck {
     permitted: Result<(), WatchRejection>,
     /// Whether a leader confirmed that the state used for the check is current.
     is_confirmed: bool,
 }
 
 impl<R: ReplicaApi> Caller<R> {
-    /// Checks that the caller may read the keys of a watch. An error ends the stream, so that the client
-    /// retries.
-    async fn check(self, request: &WatchCreateRequest) -> Result<Checked, Status> {
+    /// Checks that the caller may read the watched keys. An error ends the stream, and the client retries.
+    async fn check(self, request: &WatchCreateRequest) -> Result<AuthCheck, Status> {
         let Self {
             replica,
             guard,
@@ -435,7 +429,7 @@ impl<R: ReplicaApi> Caller<R> {
         let admitted = guard
             .admit(&replica, recent.image, &credentials, &need, deadline)
             .await;
-        Ok(Checked {
+        Ok(AuthCheck {
             permitted: admitted.map(drop).map_err(WatchRejection::Denied),
             is_confirmed: recent.is_confirmed,
         })
@@ -453,7 +447,6 @@ where
     }
 }
 
-/// Waits until the hub has distributed `awaited`.
 async fn wait_distributed(feed: &Feed, awaited: Option<Revision>) {
     let Some(awaited) = awaited else {
         return pending().await;

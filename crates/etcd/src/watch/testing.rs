@@ -1,4 +1,4 @@
-//! A `Watch` service on an in-memory replica, and a client for its streams.
+//! Test helpers: a `Watch` service on an in-memory replica, and a client for its streams.
 
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest};
@@ -87,18 +87,17 @@ impl Fixture {
 /// A watch without options, from revision `next` on.
 pub(super) fn watch(key: &str, range_end: &str, next: u64) -> watches::Watch {
     watches::Watch {
-        keys: Keys::of(key.as_bytes(), range_end.as_bytes()).unwrap(),
+        keys: Keys::parse(key.as_bytes(), range_end.as_bytes()).unwrap(),
         filter: EventFilter::new(&[], false),
         fragment: false,
-        notify: false,
-        is_quiet: true,
+        progress_notify: false,
+        is_idle: true,
         start: Revision(next),
         next: Revision(next),
     }
 }
 
-/// A request to watch these keys from now on.
-pub(super) fn on(key: &str, range_end: &str) -> WatchCreateRequest {
+pub(super) fn from_now(key: &str, range_end: &str) -> WatchCreateRequest {
     WatchCreateRequest {
         key: bytes(key),
         range_end: bytes(range_end),
@@ -106,7 +105,7 @@ pub(super) fn on(key: &str, range_end: &str) -> WatchCreateRequest {
     }
 }
 
-pub(super) fn since(key: &str, range_end: &str, start_revision: i64) -> WatchCreateRequest {
+pub(super) fn from_rev(key: &str, range_end: &str, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         start_revision,
         ..on(key, range_end)
@@ -211,6 +210,7 @@ pub(super) fn summarize(response: &WatchResponse) -> (i64, i64, Vec<String>) {
     (response.watch_id, revision(response), events)
 }
 
+/// An expected value of [`summarize`].
 pub(super) fn events(id: i64, revision: i64, events: &[&str]) -> (i64, i64, Vec<String>) {
     (
         id,

@@ -1,8 +1,8 @@
 //! The watches of one stream.
 //!
-//! A watch receives the revisions from `Watch::next` on, each once. A *synced* watch receives live
-//! changes from the hub. An *unsynced* watch is behind, and reads the history ([`super::catch_up`]). An
-//! *ended* watch needed a compacted revision; only its id remains, until the client cancels it.
+//! A watch receives the revisions from `Watch::next` on, each once. A *synced* watch receives changes as they
+//! happen. An *unsynced* watch is behind, and reads the history ([`super::catch_up`]). An *ended* watch
+//! needed a compacted revision; only its id remains, until the client cancels it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,27 +13,23 @@ use super::events::EventFilter;
 use super::index::Index;
 use super::keys::Keys;
 
-/// A watch's id within its stream.
 pub(super) type WatchId = i64;
 
-/// A watch that has not ended.
 #[derive(Debug)]
 pub(super) struct Watch {
     pub(super) keys: Keys,
     pub(super) filter: EventFilter,
-    /// Large responses may be split.
+    /// Whether the client allows large responses to be split.
     pub(super) fragment: bool,
-    /// Whether the client asked for periodic progress notifications.
-    pub(super) notify: bool,
+    pub(super) progress_notify: bool,
     /// Whether the watch has had no events since the last progress tick.
-    pub(super) is_quiet: bool,
+    pub(super) is_idle: bool,
     /// The requested start revision, or 0 to start after the current one.
     pub(super) start: Revision,
     /// The lowest revision that the watch may still receive.
     pub(super) next: Revision,
 }
 
-/// The watches of one stream, indexed by id and by key.
 #[derive(Default)]
 pub(super) struct Watches {
     /// `None` marks an ended watch.
@@ -66,7 +62,6 @@ impl Watches {
         self.next_id - 1
     }
 
-    /// Adds a watch under a free id.
     pub(super) fn add(&mut self, id: WatchId, watch: Watch, is_behind: bool) {
         self.index.insert(&watch.keys, id);
         self.all.insert(id, Some(watch));
@@ -138,8 +133,7 @@ impl Watches {
         ended.flatten().collect()
     }
 
-    /// Advances the synced watches that match a live change set and have not received it yet. Returns their
-    /// ids.
+    /// Advances the synced watches that match a live change set and lack it. Returns their ids.
     pub(super) fn advance_synced(&mut self, set: &ChangeSet) -> Vec<WatchId> {
         let mut ids = Vec::new();
         for id in self.index.interested(&set.changes).into_iter().flatten() {

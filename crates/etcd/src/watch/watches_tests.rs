@@ -1,4 +1,6 @@
-//! Tests of which watches receive a change set.
+//! Tests of which watches receive a change set. A synced watch receives live changes; an unsynced one reads
+//! the history. `watch` takes a key, a range end and a start revision; `add` takes `true` for an unsynced
+//! watch.
 
 use bytes::Bytes;
 use quorate_state::Change;
@@ -33,6 +35,7 @@ fn unsynced_ids(watches: &Watches, revision: u64, keys: &[&'static str]) -> Vec<
 #[test]
 fn ids_are_chosen_as_etcd_chooses_them() {
     let mut watches = Watches::default();
+    // The requested id (0 lets the server choose), and the assigned id or `None` for a duplicate.
     let cases = [
         (0, Some(0)),
         (2, Some(2)),

@@ -1,5 +1,4 @@
-//! Decoding of random, truncated and bit-flipped bytes. Every decoder returns an error or a value, and never
-//! panics.
+//! Tests that no decoder of stored values panics on random, truncated or bit-flipped bytes.
 
 use std::collections::BTreeSet;
 

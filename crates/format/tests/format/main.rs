@@ -1,4 +1,4 @@
-//! The stored formats: their pinned bytes, and what decoding does with damaged input.
+//! Tests that the stored formats keep their exact bytes, and that damaged input is rejected safely.
 #![allow(clippy::unwrap_used)]
 
 mod hostile;

@@ -142,7 +142,7 @@ fn users_and_roles() {
         no_password: true,
         password: password(),
         roles: vec!["a".into(), "b".into()],
-        since: 300,
+        since: 300, // The auth revision of the creation or the last password change.
     };
     pin(&user, "010801120b080110ac021a01732201681a01611a016220ac02");
     let role = KvRoleRow {

@@ -1,4 +1,4 @@
-//! The exact bytes of one value of every stored message, checked by encoding and by decoding.
+//! Pins the exact bytes of one value of every stored message, by encoding and by decoding it.
 //!
 //! A failure here means that a cluster could no longer read what it wrote. Never edit the bytes to make a
 //! test pass: a format changes only by a new field, which leaves these bytes as they are, or by a new format
@@ -163,7 +163,8 @@ fn catalog_and_session_records() {
             worker: Some(worker()),
             opened_at_ms: 7,
             ttl_ms: 10_000,
-            // A session that takes no assignments keeps its original encoding.
+            // Zero is not encoded, so a session without a worker id has the same bytes as before this field
+            // existed.
             worker_id: 0,
         },
         "01080312290802120271311a03683a3122017a2a0167320a0a066d656d6f72791004320a0a05736c6f747310ac02180720904e",
@@ -319,7 +320,7 @@ fn commands_of_the_catalog() {
 }
 
 #[test]
-fn other_commands() {
+fn id_session_client_and_feature_level_commands() {
     let allocate = Command::AllocId(v1::AllocId { count: 1000 });
     let request = RequestId {
         client: client(),
