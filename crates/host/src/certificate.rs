@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 /// The common name of the other side's verified certificate. It is in the extensions of every request on a
 /// client connection.
 ///
-/// The handshake runs when a connection is first read, so clones share the name that it sets then.
+/// The handshake runs on the first read, after this value was cloned, so all clones share one cell.
 #[derive(Debug, Clone, Default)]
 pub struct CertificateName(Arc<OnceLock<String>>);
 
@@ -15,7 +15,7 @@ impl CertificateName {
         let _ = self.0.set(name);
     }
 
-    /// `None` before the handshake, and without a certificate that has a common name.
+    /// Returns the name, or `None` before the handshake or if no certificate with a common name was sent.
     #[must_use]
     pub fn get(&self) -> Option<&str> {
         self.0.get().map(String::as_str)

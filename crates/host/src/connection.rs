@@ -24,8 +24,7 @@ pub enum Ended {
     Closed,
 }
 
-/// A handle to a client's connection. It is in the extensions of every request on that connection. Cheap to
-/// clone.
+/// A cheaply cloneable handle to a client's connection, found in the extensions of its requests.
 #[derive(Clone)]
 pub struct Connection(Arc<Inner>);
 
@@ -39,7 +38,7 @@ struct Inner {
     needs_prompt_pongs: AtomicBool,
     go_away: Notify,
     state: Mutex<State>,
-    /// For async waiters, which may be cancelled.
+    /// Notifies async waiters. Unlike a callback, a cancelled waiter leaves nothing behind.
     ended: watch::Sender<Option<Ended>>,
 }
 
@@ -66,7 +65,7 @@ impl Connection {
         self.0.id
     }
 
-    /// The client's host as a number, the same for all connections from there; 0 when it is not known.
+    /// Returns a number derived from the client's IP address, without the port; 0 if it is unknown.
     #[must_use]
     pub fn host(&self) -> u64 {
         match self.0.remote.map(|remote| remote.ip().to_canonical()) {
@@ -82,8 +81,7 @@ impl Connection {
         }
     }
 
-    /// Makes the server end the connection as [`Ended::Silent`] within seconds if the client stops responding
-    /// to pings.
+    /// Makes the server end the connection as [`Ended::Silent`] within seconds of an unanswered ping.
     pub fn require_prompt_pongs(&self) {
         self.0.needs_prompt_pongs.store(true, Ordering::Relaxed);
     }
@@ -198,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn each_callback_runs_once_whenever_it_was_registered() {
+    fn callbacks_registered_before_or_after_the_end_run_once() {
         for want in [Ended::Broken, Ended::Silent, Ended::Closed] {
             let served = ServedConnection::new(None);
             let connection = served.connection();

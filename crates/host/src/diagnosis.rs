@@ -100,8 +100,8 @@ mod tests {
                 &[&[0, 0, 18, 4, 0, 0, 0, 0, 0]],
                 Some(&[0, 0, 18, 4, 0, 0, 0, 0, 0]),
             ),
-            ("an alert", &[&[0x15, 3, 3, 0, 2, 2, 10]], None),
-            ("an alert in pieces", &[&[0x15], &[3, 3, 0, 2, 2, 10]], None),
+            ("a TLS alert", &[&[0x15, 3, 3, 0, 2, 2, 10]], None),
+            ("a split TLS alert", &[&[0x15], &[3, 3, 0, 2, 2, 10]], None),
             (
                 "the alert byte after other data",
                 &[b"\0", &[0x15, 3]],

@@ -33,7 +33,7 @@ pub fn random_u128() -> u128 {
 /// A fraction in `[0, 1)`, for jitter.
 #[must_use]
 pub fn random_fraction() -> f64 {
-    // 53 bits are what a double holds exactly.
+    // An `f64` represents integers of up to 53 bits exactly.
     #[expect(clippy::cast_precision_loss, reason = "the 53 bits fit")]
     let numerator = (random_u64() >> 11) as f64;
     numerator / (1_u64 << 53) as f64

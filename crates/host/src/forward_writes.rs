@@ -1,4 +1,4 @@
-//! A macro for stream wrappers that change only reads.
+//! A macro for stream wrappers that customize reading and pass writes through.
 
 /// Implements the methods of `AsyncWrite` by passing each call on to the given field, vectored writes
 /// included. `io`, `Pin`, `Context` and `Poll` must be in scope.

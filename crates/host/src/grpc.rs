@@ -1,5 +1,4 @@
-//! The two adapters that tonic needs to run over a [`Network`]: a connector and a stream of accepted
-//! connections.
+//! Adapters that run tonic over a [`Network`]: a connector, and a stream of accepted connections.
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +43,7 @@ pub async fn connect(
     endpoint.connect_with_connector(connector).await
 }
 
-/// A channel that dials through `network` at its first use and again after each loss.
+/// Returns a channel that dials through `network` on first use, and after each lost connection.
 #[must_use]
 pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
     connect_lazy_recording(endpoint, network, &LastReadError::default())
@@ -81,7 +80,7 @@ pub fn connect_lazy_monitored(
             let socket = stream.socket();
             let stream = Diagnosed::new(stream, last_error);
             let stream = Monitored::new(stream, socket, ping_after, move || ping_timeout);
-            Ok::<_, io::Error>(TokioIo::new(stream.counting(traffic)))
+            Ok::<_, io::Error>(TokioIo::new(stream.with_traffic(traffic)))
         }
     });
     let endpoint = endpoint

@@ -24,7 +24,7 @@ use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 const DESCRIPTOR_END: u32 = 32_768;
 /// The number of descriptors at the end of the range that are for listeners.
 const LISTENER_DESCRIPTORS: u32 = 16;
-/// The number of descriptors below those that are for connections.
+/// The number of descriptors, just below the listeners' range, that are reserved for connections.
 const CONNECTION_DESCRIPTORS: u32 = 512;
 
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +33,7 @@ pub(crate) struct HighDescriptorTcp;
 /// A listener that also moves its accepted connections to high descriptors.
 struct HighDescriptorListener(TcpListener);
 
-/// The first of the last `count` descriptors.
+/// Returns the lowest of the last `count` descriptors of the range.
 fn first_high_fd(count: u32) -> u32 {
     let limit = getrlimit(Resource::Nofile).current;
     let end = limit.map_or(DESCRIPTOR_END, |limit| {
@@ -48,7 +48,7 @@ fn move_to_high_fd(socket: OwnedFd, count: u32) -> OwnedFd {
     fcntl_dupfd_cloexec(&socket, first).unwrap_or(socket)
 }
 
-fn connection(stream: TcpStream) -> io::Result<TcpStream> {
+fn prepare_stream(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     let socket = move_to_high_fd(
         stream.into_std()?.into(),
@@ -63,7 +63,7 @@ impl Network for HighDescriptorTcp {
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move { Ok(Stream::new(connection(TcpStream::connect(address).await?)?)) })
+        Box::pin(async move { Ok(Stream::new(prepare_stream(TcpStream::connect(address).await?)?)) })
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
@@ -81,7 +81,7 @@ impl Listen for HighDescriptorListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             let (stream, remote) = self.0.accept().await?;
-            Ok(Stream::new(connection(stream)?).coming_from(remote))
+            Ok(Stream::new(prepare_stream(stream)?).coming_from(remote))
         })
     }
 
@@ -105,7 +105,7 @@ mod tests {
             .await
             .expect("the same socket listens");
         let before = dialled.as_raw_fd();
-        let dialled = connection(dialled).expect("the descriptor is moved");
+        let dialled = prepare_stream(dialled).expect("the descriptor is moved");
         assert!(
             before < dialled.as_raw_fd(),
             "the original descriptor was {before}"

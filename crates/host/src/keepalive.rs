@@ -17,7 +17,7 @@ use crate::socket::{Counters, Socket};
 
 /// A timeout that in practice never fires, but is small enough not to overflow the clock.
 pub const NO_PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
-/// Pings and periodic status messages stay below this rate.
+/// Traffic up to this rate is not progress, because pings and periodic status messages alone can cause it.
 const BYTES_PER_SECOND_MIN: f64 = 1_024.0;
 
 /// A connection that fails with [`io::ErrorKind::TimedOut`] once a ping is due and no data is transferred for
@@ -62,7 +62,7 @@ impl<S> Monitored<S> {
         }
     }
 
-    pub(crate) fn counting(mut self, traffic: Traffic) -> Self {
+    pub(crate) fn with_traffic(mut self, traffic: Traffic) -> Self {
         self.traffic = Some(traffic);
         self
     }
@@ -73,7 +73,7 @@ impl<S> Monitored<S> {
         }
     }
 
-    /// Turns an operation that has to wait into an error if the peer is dead.
+    /// Returns `polled`, or a timeout error if `polled` is pending and the peer is considered dead.
     fn or_timeout<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if polled.is_ready() {
             return polled;
@@ -103,8 +103,7 @@ impl<S> Monitored<S> {
             },
             State::TimedOut => return,
         };
-        // On a congested link, one lost segment stops everything until it has been resent and has crossed the
-        // queue.
+        // Add time for a retransmission: on a congested link, one lost segment blocks all later data.
         let ping_timeout = (self.ping_timeout)() + counters.retransmission_timeout * 2;
         if waited >= ping_timeout {
             self.state = State::TimedOut;
@@ -117,7 +116,7 @@ impl<S> Monitored<S> {
         self.timer.as_mut().reset(now + step);
     }
 
-    fn written(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn on_write(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = polled {
             self.count(bytes);
         }
@@ -145,7 +144,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Monitored<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.written(cx, polled)
+        self.on_write(cx, polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -164,7 +163,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
-        self.written(cx, polled)
+        self.on_write(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -207,34 +206,34 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn pair() -> (Monitored<DuplexStream>, DuplexStream) {
-        let (near, far) = duplex(64);
+        let (local, peer) = duplex(64);
         (
-            Monitored::new(near, Socket::default(), 2 * SECOND, || 5 * SECOND),
-            far,
+            Monitored::new(local, Socket::default(), 2 * SECOND, || 5 * SECOND),
+            peer,
         )
     }
 
     #[tokio::test(start_paused = true)]
     async fn silence_is_counted_from_the_last_byte() {
-        let (mut near, mut far) = pair();
+        let (mut local, mut peer) = pair();
         let began = Instant::now();
         let send = async {
             for _ in 0..10 {
                 sleep(6 * SECOND).await;
-                far.write_all(b"x").await.unwrap();
+                peer.write_all(b"x").await.unwrap();
             }
         };
         let mut all = Vec::new();
-        let (read, ()) = tokio::join!(near.read_to_end(&mut all), send);
+        let (read, ()) = tokio::join!(local.read_to_end(&mut all), send);
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!((all.len(), began.elapsed()), (10, 67 * SECOND));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_blocked_write_times_out() {
-        let (mut near, _far) = pair();
+        let (mut local, _peer) = pair();
         let began = Instant::now();
-        let error = near.write_all(&[0; 128]).await.unwrap_err();
+        let error = local.write_all(&[0; 128]).await.unwrap_err();
         assert_eq!(
             (error.kind(), began.elapsed()),
             (io::ErrorKind::TimedOut, 7 * SECOND)
@@ -243,10 +242,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_of_this_process_does_not_count_against_the_peer() {
-        let (mut near, _far) = pair();
+        let (mut local, _peer) = pair();
         tokio::time::advance(600 * SECOND).await;
         let resumed = Instant::now();
-        near.read_u8().await.unwrap_err();
+        local.read_u8().await.unwrap_err();
         assert_eq!(resumed.elapsed(), 5 * SECOND);
     }
 

@@ -1,9 +1,9 @@
 //! The interfaces to the host that a replica or a client runs on: sockets, the wall clock and randomness.
 //!
-//! Higher crates reach the outside world only through these three and the store's disk trait. So a simulation
-//! can run a whole cluster in one process, deterministically for a given seed. Durations and timers are
-//! tokio's, which the simulation drives. TLS is a layer over [`Network`] in its own crate. Name resolution
-//! policy and retries are up to the callers.
+//! Higher crates reach the outside world only through these interfaces and the store's disk trait. So a
+//! simulation can run a whole cluster in one process, deterministically for a given seed. Durations and
+//! timers are tokio's, which the simulation drives. TLS is a layer over [`Network`] in its own crate. Name
+//! resolution policy and retries are up to the callers.
 
 #[macro_use]
 mod forward_writes;

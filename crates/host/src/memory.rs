@@ -39,12 +39,12 @@ fn limit(root: &Path, groups: &str) -> Option<u64> {
         };
         let has_memory_controller =
             controllers.is_empty() || controllers.split(',').any(|name| name == "memory");
-        // In a container the path may be the host's, of which only the root is visible.
+        // In a container, the path may be the host's and not exist here. Then only the root's limit is found.
         let path = Path::new(path).strip_prefix("/").unwrap_or(Path::new(""));
-        let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_below_root = path.components().all(|part| matches!(part, Component::Normal(_)));
         let ancestors = path
             .ancestors()
-            .filter(move |_| has_memory_controller && is_plain);
+            .filter(move |_| has_memory_controller && is_below_root);
         let limits = ancestors.map(|group| {
             fs::read_to_string(root.join(group).join(file))
                 .ok()?
@@ -66,7 +66,7 @@ mod tests {
         let root = std::env::temp_dir().join(format!("quorate-memory-{}", std::process::id()));
         let write = |file: &str, text: &str| {
             let file = root.join(file);
-            fs::create_dir_all(file.parent().expect("in a directory")).expect("made");
+            fs::create_dir_all(file.parent().expect("in a directory")).expect("mkdir");
             fs::write(file, text).expect("written");
         };
         write("system.slice/memory.max", "max\n");
@@ -76,7 +76,11 @@ mod tests {
         write("odd/memory.max", "-1\n");
         write("memory/docker/memory.limit_in_bytes", "700\n");
         let cases = [
-            ("a service", "0::/system.slice/quorate.service\n", Some(3_000)),
+            (
+                "a systemd service",
+                "0::/system.slice/quorate.service\n",
+                Some(3_000),
+            ),
             ("a cgroup without a limit", "0::/system.slice\n", None),
             ("the parent has a lower limit", "0::/pods/one\n", Some(2_000)),
             ("a cgroup that is not mounted", "0::/kubepods/pod7/c1\n", None),

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use crate::certificate::CertificateName;
 use crate::socket::Socket;
 
-/// A boxed future, as object-safe traits need it.
+/// A boxed future, the return type of async methods in object-safe traits.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A bidirectional byte stream.
@@ -66,7 +66,7 @@ pub struct Stream {
     socket: Socket,
     remote: Option<SocketAddr>,
     certificate_name: Option<CertificateName>,
-    /// See [`AsyncWrite::is_write_vectored`] below.
+    /// Whether `is_write_vectored` has been called; that method explains why it matters.
     was_vectored_queried: AtomicBool,
 }
 
@@ -104,7 +104,7 @@ impl Stream {
         !self.unread.is_empty()
     }
 
-    /// Records the socket of the stream that this one wraps.
+    /// Sets the TCP socket of a stream that wraps another one, such as a TLS stream.
     #[must_use]
     pub fn over(self, socket: Socket) -> Self {
         Self { socket, ..self }
@@ -134,7 +134,7 @@ impl Stream {
         self
     }
 
-    /// The client's name on a connection that was accepted with TLS.
+    /// The common name of the client's certificate, on a connection that was accepted with TLS.
     #[must_use]
     pub fn certificate_name(&self) -> Option<CertificateName> {
         self.certificate_name.clone()
@@ -204,7 +204,7 @@ pub trait Listen: Send + 'static {
     fn local_address(&self) -> io::Result<String>;
 }
 
-/// A bound address.
+/// A listener of any transport, bound to one address.
 pub struct Listener(Box<dyn Listen>);
 
 impl Listener {

@@ -4,9 +4,8 @@ use std::io;
 
 use rustix::process::{getpriority_process, setpriority_process};
 
-/// The increase of a thread's nice value. Under contention, the thread gets about a third of the CPU time of
-/// others.
-const NICER_BY: i32 = 5;
+/// Added to the nice value. Under contention, the thread then gets about a third of the normal CPU share.
+const NICE_INCREMENT: i32 = 5;
 const NICE_MAX: i32 = 19;
 
 /// Permanently lowers the priority of this thread, so that consensus runs first. Does nothing outside Linux,
@@ -14,7 +13,7 @@ const NICE_MAX: i32 = 19;
 pub fn lower_thread_priority() -> io::Result<()> {
     if cfg!(target_os = "linux") {
         let nice = getpriority_process(None)?;
-        setpriority_process(None, (nice + NICER_BY).min(NICE_MAX))?;
+        setpriority_process(None, (nice + NICE_INCREMENT).min(NICE_MAX))?;
     }
     Ok(())
 }

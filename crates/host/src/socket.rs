@@ -6,8 +6,7 @@ use std::os::fd::RawFd;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// More segments than this in flight are a backlog, and not just small messages whose acknowledgement is
-/// delayed.
+/// Up to this many unacknowledged segments may be due to delayed ACKs; more count as a send backlog.
 #[cfg(target_os = "linux")]
 const SEGMENTS_WITHOUT_BACKLOG_MAX: u32 = 4;
 
@@ -23,8 +22,7 @@ pub(crate) struct Counters {
     pub(crate) acknowledged: u64,
     /// Whether a ping that is written now would wait behind other data.
     pub(crate) has_backlog: bool,
-    /// How long TCP waits before it first resends a lost segment (RFC 6298). It does not grow when the peer
-    /// is dead.
+    /// TCP's initial retransmission timeout (RFC 6298), without the backoff that a dead peer causes.
     pub(crate) retransmission_timeout: Duration,
 }
 
@@ -85,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acknowledgements_are_progress_only_behind_a_backlog() {
+    fn acknowledgements_count_as_progress_only_with_a_send_backlog() {
         let counters = |received, acknowledged, has_backlog| Counters {
             received,
             acknowledged,
@@ -101,13 +99,13 @@ mod tests {
                 true,
             ),
             (
-                "an unread request",
+                "the peer sent data that this process has not read",
                 counters(5, 5, false),
                 counters(9, 5, false),
                 true,
             ),
             (
-                "a frozen process",
+                "a frozen peer process, whose kernel still acknowledges",
                 counters(5, 5, false),
                 counters(5, 9, false),
                 false,

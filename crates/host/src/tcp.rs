@@ -32,6 +32,7 @@ impl Network for Tcp {
         Box::pin(async move { Ok(Listener::new(TcpListener::bind(address).await?)) })
     }
 
+    /// Returns the variant whose sockets the kernel closes first when the process dies.
     fn first_to_end(&self) -> Option<Arc<dyn Network>> {
         Some(Arc::new(HighDescriptorTcp))
     }
@@ -40,8 +41,8 @@ impl Network for Tcp {
 /// HTTP/1 has no pings, so only TCP keepalive ends the idle watch of a client whose host is gone.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
 
-/// How long sent data may stay unread. Without this limit, a client that stops reading would hold a large
-/// response, and its share of the memory budget, for ever.
+/// How long the peer may leave sent data unread. Without this limit, a client that stops reading would keep a
+/// large response in the server's memory forever.
 #[cfg(target_os = "linux")]
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 

@@ -1,7 +1,7 @@
 //! A read-only walker of bbolt files, as little-endian machines write them.
 //!
-//! The file is not trusted. Each page is read at most once and the elements of a page may not overlap, so time and memory
-//! are bounded by the size of the file. The free list is not needed, and etcd does not write one.
+//! The file is not trusted. Each page is read at most once and its elements may not overlap, so time and
+//! memory are bounded by the file size. The free list is not needed, and etcd does not write one.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{Read, Seek, SeekFrom};
@@ -12,14 +12,14 @@ pub(crate) const MAGIC: u32 = 0xED0C_DAED;
 pub(crate) const VERSION: u32 = 2;
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
 pub(crate) const ELEMENT_BYTES: usize = 16;
-/// A meta page up to the end of its checksum.
+/// The size of a meta page up to the end of its checksum.
 const META_BYTES: usize = 80;
 pub(crate) const BRANCH_PAGE: u16 = 1;
 pub(crate) const LEAF_PAGE: u16 = 2;
-/// The root page and the sequence number. An inline bucket's page follows them.
+/// The size of a bucket's root page id and sequence number. An inline bucket's page follows them.
 const BUCKET_HEADER_BYTES: usize = 16;
 
-/// The bytes that [`has_magic`] needs.
+/// The number of leading bytes that [`has_magic`] needs.
 pub(crate) const MAGIC_END: usize = PAGE_HEADER_BYTES + 4;
 
 /// Whether a file that starts with these bytes is a bbolt file.
@@ -65,7 +65,7 @@ pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
 
 /// A B+tree of keys and values.
 pub(crate) enum Bucket {
-    /// Its root page.
+    /// The id of the bucket's root page.
     Paged(u64),
     /// The only page of a small bucket, which is stored in its parent.
     Inline(Vec<u8>),
@@ -81,7 +81,6 @@ impl Bucket {
 }
 
 enum Node<'a> {
-    /// The child pages.
     Branch(Vec<u64>),
     Leaf(Vec<(&'a [u8], &'a [u8])>),
 }
@@ -167,7 +166,7 @@ impl<R: Read + Seek> Bolt<R> {
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
         let mut pending = vec![bucket];
-        // bbolt has no empty keys.
+        // bbolt has no empty keys, so every valid key sorts after this initial value.
         let mut previous = Vec::new();
         while let Some(next) = pending.pop() {
             let page = match next {

@@ -14,7 +14,7 @@ const BUCKET_ELEMENT: u32 = 1;
 
 /// A key and its value.
 pub(crate) type Entry = (Vec<u8>, Vec<u8>);
-/// The first key below a page, and the page's id.
+/// The first key in a page's subtree, and the page's id.
 type Child = (Vec<u8>, u64);
 
 pub(crate) struct BoltWriter<W: Write> {

@@ -33,7 +33,8 @@ struct Database<R> {
 }
 
 impl<R: Read + Seek> Database<R> {
-    /// Every bucket is required: a missing `auth` must not turn authentication off.
+    /// Visits the entries of a bucket. A missing bucket is an error, so that losing `auth` cannot disable
+    /// auth.
     fn walk(
         &mut self,
         name: &'static str,
@@ -69,11 +70,12 @@ pub(crate) fn read<R: Read + Seek>(
     // A compaction that was only scheduled may have removed some revisions already.
     let compacted = scheduled.max(finished);
     let mut import = KvImport::new(compacted);
-    // Older releases of etcd 3.4 and 3.5 drop the deletions of the compacted revision, and the file does not
-    // name its patch release. If one deletion survived the compaction, all did. Declaring that lets a watch
-    // start at the compacted revision.
+    // A watch may start at the compacted revision only if all its changes are known. Older patch releases of
+    // etcd 3.4 and 3.5 drop its deletions, and the file does not name its release. So they are known only
+    // with 3.6 or later (which has a storage version), or if the loop below finds a deletion or revision bump
+    // there.
     if summary.storage_version.is_some() {
-        import.has_all_compacted_changes();
+        import.mark_compacted_revision_complete();
     }
     let mut versions = 0;
     database.walk("key", |key, record| {
@@ -82,7 +84,7 @@ pub(crate) fn read<R: Read + Seek>(
         // `etcdutl snapshot restore --bump-revision` stores an empty record at the new revision.
         let is_bump = record.is_empty();
         if revision == compacted && (is_bump || (is_deletion && finished == compacted)) {
-            import.has_all_compacted_changes();
+            import.mark_compacted_revision_complete();
         }
         if !is_bump {
             let (key, row) = records::change(revision, is_deletion, record)?;

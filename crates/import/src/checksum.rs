@@ -1,4 +1,4 @@
-//! The SHA-256 at the end of a snapshot.
+//! Computes the SHA-256 checksum that ends an etcd snapshot file.
 
 use std::io::{self, Read, Seek};
 
@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 const CHUNK_BYTES: u64 = 256 * 1024;
 
-/// Hashes the first `total` bytes, and leaves the file's position after them. `progress` gets the bytes done.
+/// Hashes the first `total` bytes, reporting the count so far to `progress`. The file is left at `total`.
 pub(crate) fn hash(
     file: &mut (impl Read + Seek),
     total: u64,

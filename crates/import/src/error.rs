@@ -1,10 +1,10 @@
-//! Why a file cannot be imported.
+//! Why an etcd snapshot or database file cannot be imported.
 
 use std::io;
 
 use quorate_types::limits::KV_BCRYPT_COST_MAX;
 
-/// Why a file cannot be imported. Each message is one line.
+/// An import error. Each message is one line, printed after the file's path, to which "it" refers.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The file cannot be opened or read.
@@ -14,7 +14,7 @@ pub enum ImportError {
     #[error("etcd is still using it; stop etcd, or take a snapshot with `etcdctl snapshot save`")]
     InUse,
     /// The file is shorter than its header says.
-    #[error("it is truncated: it has {bytes} bytes of at least {expected}")]
+    #[error("it is truncated: it has {bytes} bytes, but should have at least {expected}")]
     Truncated {
         /// The size of the file.
         bytes: u64,
@@ -35,7 +35,7 @@ pub enum ImportError {
     /// A bbolt file that lacks one of etcd's buckets.
     #[error("it has no bucket `{0}`, so it is damaged or was not written by etcd")]
     NoBucket(&'static str),
-    /// A login with this password would take too long.
+    /// A user's password hash has a bcrypt cost above the limit, so a login would take too long.
     #[error(
         "the password of user {user:?} has bcrypt cost {cost}, above the limit of {KV_BCRYPT_COST_MAX}; \
          set it again in an etcd with a lower --bcrypt-cost"

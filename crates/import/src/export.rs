@@ -20,7 +20,7 @@ pub struct Exported {
     pub bytes: u64,
     /// The puts and deletions in its history.
     pub versions: u64,
-    /// Users who have no password in the file, because theirs is not a bcrypt hash.
+    /// Users who were exported without a password, because its hash is not bcrypt, which etcd requires.
     pub lost_passwords: Vec<String>,
 }
 
@@ -78,7 +78,7 @@ fn versions(image: &Image) -> io::Result<impl Iterator<Item = Entry>> {
     let mut older = rows_at_compaction(image)?;
     older.retain(|found| found.row.mod_revision < from);
     older.sort_by_key(|found| found.row.mod_revision);
-    // The index within a revision only has to ascend.
+    // etcd's sub-revisions only have to ascend within a revision, so one counter serves all these rows.
     let older = (0..)
         .zip(older)
         .map(|(index, found)| version(found.row.mod_revision, index, &found.key, Some(&found.row)));
@@ -108,7 +108,7 @@ fn rows_at_compaction(image: &Image) -> io::Result<Vec<KeyRow>> {
 
 /// Encodes one record of etcd's `key` bucket: a put, or a deletion if `row` is `None`.
 fn version(revision: Revision, index: u64, key: &[u8], row: Option<&Row>) -> Entry {
-    let mut position = position(revision, index);
+    let mut bolt_key = revision_key(revision, index);
     let mut record = KeyValue {
         key: key.to_vec(),
         ..KeyValue::default()
@@ -121,12 +121,12 @@ fn version(revision: Revision, index: u64, key: &[u8], row: Option<&Row>) -> Ent
             record.value = row.value.to_vec();
             record.lease = row.lease;
         }
-        None => position.push(b't'),
+        None => bolt_key.push(b't'),
     }
-    (position, record.encode_to_vec())
+    (bolt_key, record.encode_to_vec())
 }
 
-fn position(revision: Revision, index: u64) -> Vec<u8> {
+fn revision_key(revision: Revision, index: u64) -> Vec<u8> {
     [&revision.0.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
 }
 
@@ -136,7 +136,7 @@ fn meta(compacted: Revision) -> Vec<Entry> {
         Vec::from(["consistent_index", "term"].map(|key| (key.into(), 1_u64.to_be_bytes().into())));
     if compacted > Revision(0) {
         entries.extend(
-            ["finishedCompactRev", "scheduledCompactRev"].map(|key| (key.into(), position(compacted, 0))),
+            ["finishedCompactRev", "scheduledCompactRev"].map(|key| (key.into(), revision_key(compacted, 0))),
         );
     }
     sorted(entries)

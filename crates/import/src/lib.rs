@@ -1,4 +1,4 @@
-//! Reads a snapshot of etcd 3.4 to 3.7 into a state of Quorate: keys with their history, leases, users and roles.
+//! Converts an etcd 3.4 to 3.7 snapshot to Quorate's state (an `Image`): keys, history, leases, users, roles.
 //!
 //! The state depends only on the file, so replicas that import the same file agree. Members and alarms are not imported.
 //! [`export()`] writes such a snapshot from a state.
@@ -41,14 +41,14 @@ pub enum Checksum {
 pub enum Progress {
     /// Computing the checksum.
     Hashing {
-        /// Bytes so far.
+        /// The bytes hashed so far.
         done: u64,
-        /// Bytes in all.
+        /// The total bytes to hash.
         total: u64,
     },
     /// Reading the keys.
     Reading {
-        /// Key revisions so far.
+        /// The key revisions read so far.
         versions: u64,
     },
 }
@@ -66,7 +66,7 @@ pub struct EtcdSnapshot {
     pub sha256: [u8; 32],
 }
 
-/// Whether the file starts like one of etcd's. False if it cannot be read.
+/// Whether the file has bbolt's magic number, as etcd's files do. False if it cannot be read.
 #[must_use]
 pub fn is_etcd_file(path: &Path) -> bool {
     let mut start = [0; bolt::MAGIC_END];

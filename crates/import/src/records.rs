@@ -10,7 +10,7 @@ use quorate_types::limits::{KV_BCRYPT_COST_MAX, KV_LEASE_TTL_S_MAX, KV_RESTORED_
 use crate::error::{ImportError, damaged};
 use crate::messages::{KeyValue, Lease, Permission, Role, User};
 
-/// A counter of 8 bytes, big-endian.
+/// Parses a big-endian revision number of 8 bytes, and checks its upper limit.
 pub(crate) fn counter(bytes: &[u8]) -> Result<u64, ImportError> {
     let number = bytes.try_into().ok().map(u64::from_be_bytes);
     number
@@ -18,8 +18,7 @@ pub(crate) fn counter(bytes: &[u8]) -> Result<u64, ImportError> {
         .ok_or_else(|| damaged("a revision is invalid"))
 }
 
-/// Parses a revision, an underscore and the index within the revision. Returns the revision and whether a `t`
-/// marks a deletion.
+/// Parses etcd's `REVISION_SUBREVISION[t]`. Returns the revision, and whether `t` marks a deletion.
 pub(crate) fn revision(bytes: &[u8]) -> Result<(Revision, bool), ImportError> {
     match (bytes.get(8), bytes.get(17..)) {
         (Some(b'_'), Some(mark @ ([] | [b't']))) => Ok((Revision(counter(&bytes[..8])?), !mark.is_empty())),
@@ -78,7 +77,7 @@ pub(crate) fn user(key: &[u8], record: &[u8]) -> Result<(String, KvUser), Import
         no_password,
         password,
         roles: stored.roles,
-        since: 0,
+        since: 0, // The auth revision of the last password change.
     };
     Ok((stored.name, user))
 }

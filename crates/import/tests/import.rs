@@ -34,7 +34,7 @@ fn restarted(image: &Image) -> Machine {
     machine
 }
 
-/// The value, create revision, mod revision and version.
+/// Reads a key at `revision`, and returns its value, create revision, mod revision and version.
 fn get(image: &Image, key: &'static str, revision: u64) -> Result<Option<(Bytes, u64, u64, u64)>, Rejection> {
     let range = KvRange {
         key: Bytes::from(key),
@@ -108,7 +108,7 @@ fn keys_and_history_carry_over() {
 
 #[test]
 fn the_compacted_revision_can_be_watched_only_if_the_file_shows_its_deletions() {
-    // Revision 6 has a put. The etcd that compacted it may have dropped a deletion beside it.
+    // The compacted revision, 6, shows only a put, so etcd may have dropped deletions from it.
     let image = restarted(&image(ETCD_3_5)).image();
     let oldest_watchable = image.kv_history_floor();
     assert_eq!(oldest_watchable, Revision(7));
@@ -137,11 +137,11 @@ fn leases_users_and_roles_carry_over() {
                 .map(|(name, _)| name)
                 .eq(["alice", "certified", "root"])
         );
-        let (alice, certified) = (auth.user("alice").unwrap(), auth.user("certified").unwrap());
+        let (alice, cert_user) = (auth.user("alice").unwrap(), auth.user("certified").unwrap());
         let password = alice.password.as_ref().unwrap();
         assert_eq!((password.kind, password.rounds), (KvPasswordKind::Bcrypt, 4));
         assert_eq!(alice.roles, ["reader"]);
-        assert!(certified.no_password && certified.password.is_none());
+        assert!(cert_user.no_password && cert_user.password.is_none());
         let permissions = auth.role("reader").unwrap().iter();
         let permissions: Vec<_> = permissions
             .map(|grant| (grant.access, &grant.key[..], &grant.range_end[..]))
@@ -161,7 +161,7 @@ fn the_same_file_gives_the_same_state() {
 }
 
 #[test]
-fn the_token_secret_is_not_in_the_file_and_is_set_once() {
+fn the_token_signing_secret_is_not_imported_and_can_be_set_only_once() {
     let mut machine = restarted(&image(ETCD_3_5));
     assert_eq!(machine.image().kv_auth().secret(), None);
     let secret = |byte| KvSecret(Bytes::from(vec![byte; 32]));
@@ -334,7 +334,7 @@ fn generated(keys: u64, value_bytes: usize, compacted: u64) -> Image {
         import.change(revision, format!("{}", keys - number).into(), Some(row));
     }
     import.change(Revision(2 + keys.div_ceil(2)), "1".into(), None);
-    import.has_all_compacted_changes();
+    import.mark_compacted_revision_complete();
     import.lease(-5, 60);
     import.lease(5, 9);
     import.auth(false, 1);
@@ -350,8 +350,8 @@ fn an_export_imports_as_the_same_state() {
             "bumped revisions",
             image(ETCD_3_5).with_bumped_revisions(1_000).unwrap(),
         ),
-        ("two levels of branches", generated(300, 5_000, 0)),
-        ("one leaf more than a branch holds", generated(123, 5_000, 0)),
+        ("two levels of branch pages", generated(300, 5_000, 0)),
+        ("leaves overflow one branch page", generated(123, 5_000, 0)),
         ("compacted in the middle", generated(1_000, 0, 200)),
         ("compacted at the deletion", generated(10, 1, 7)),
     ];

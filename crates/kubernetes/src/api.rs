@@ -1,5 +1,4 @@
-//! A minimal client of the Kubernetes API, with the pod's service account. Each request opens a new
-//! connection.
+//! A minimal Kubernetes API client that uses the pod's service account, and one connection per request.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,7 +85,7 @@ impl Api {
         self.call(Method::POST, &path, Some(eviction)).await.map(drop)
     }
 
-    /// Reads a volume claim. Also returns `None` if the RBAC Role is from an earlier chart, which forbids this.
+    /// Reads a PersistentVolumeClaim. Returns `None` if it is missing, or an older chart's RBAC forbids this.
     pub(crate) async fn claim(&self, name: &str) -> Result<Option<Value>, Error> {
         let path = self.path("persistentvolumeclaims", name);
         self.call_allowing(StatusCode::FORBIDDEN, Method::GET, &path, None)
@@ -98,7 +97,7 @@ impl Api {
         self.call(Method::PATCH, &path, Some(patch)).await.map(drop)
     }
 
-    /// Returns whether the claim existed with this uid. Kubernetes keeps it until no pod uses it.
+    /// Deletes the claim if it has this uid, and returns whether it did. It lingers until no pod uses it.
     pub(crate) async fn delete_claim(&self, name: &str, uid: Option<&str>) -> Result<bool, Error> {
         let path = self.path("persistentvolumeclaims", name);
         let options = json!({"preconditions": {"uid": uid}});
@@ -110,7 +109,6 @@ impl Api {
         self.call(Method::GET, &self.path("configmaps", name), None).await
     }
 
-    /// Returns the changed ConfigMap.
     pub(crate) async fn patch_config_map(&self, name: &str, patch: Value) -> Result<Value, Error> {
         let path = self.path("configmaps", name);
         let patched = self.call(Method::PATCH, &path, Some(patch)).await?;
@@ -155,7 +153,7 @@ impl Api {
         path: &str,
         body: Option<Value>,
     ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error>> {
-        // The kubelet renews both files.
+        // Read the token and the CA for each request, because the kubelet renews both files.
         let token = fs::read_to_string(self.account.join("token"))?;
         let network = quorate_tls::https_network(&self.account.join("ca.crt"), Arc::new(Tcp))?;
         let content_type = if method == Method::PATCH {
@@ -173,7 +171,7 @@ impl Api {
             .body(Full::new(Bytes::from(body)))?;
         let stream = TokioIo::new(network.dial(&self.address).await?);
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
-        // Ends when the sender and the response are dropped.
+        // This task ends when the sender and the response are dropped.
         tokio::spawn(connection);
         let response = sender.send_request(request).await?;
         let status = response.status();

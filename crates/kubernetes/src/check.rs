@@ -44,13 +44,13 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Fails if the backups, which use the same credentials as this process, would be denied. Authentication stays
-/// on even after the chart value that enabled it is removed.
+/// Fails if the backup CronJob, which has this process's credentials, would be denied. That can happen
+/// because authentication stays on after the Helm value that enabled it is removed.
 pub(crate) async fn backups(client: &Client, set: &StatefulSet) -> Result<(), Error> {
     if !set.has_backups {
         return Ok(());
     }
-    // This call needs the same role as a backup, and is cheap.
+    // Probe with a cheap call that needs the same permission as a backup.
     match client.cluster().pending_members().await {
         Ok(_) | Err(ClientError::Protocol { .. }) => Ok(()),
         Err(error @ ClientError::Denied { .. }) => Err(Error::Failed(format!(

@@ -1,4 +1,4 @@
-//! The replicas' volume claims: protects them from Argo CD, and deletes those of removed members.
+//! Protects the replicas' PersistentVolumeClaims from Argo CD, and deletes the claims of removed members.
 
 use serde_json::json;
 
@@ -16,8 +16,8 @@ fn claim_of(pod: &str) -> String {
     format!("data-{pod}")
 }
 
-/// Annotates a pod's claim so that Argo CD, which considers it its own because of its labels, never deletes
-/// it. The claim template cannot carry the annotation: it is immutable in an existing StatefulSet.
+/// Annotates a pod's claim so that Argo CD never deletes it; its labels make Argo CD treat it as managed. The
+/// claim template cannot carry the annotation, because it is immutable in an existing StatefulSet.
 pub(crate) async fn protect(api: &Api, pod: &str) -> Result<(), Error> {
     let name = claim_of(pod);
     let Some(claim) = api.claim(&name).await? else {
@@ -49,7 +49,7 @@ pub(crate) async fn record_removal(
     records.set_removal(pod, Some(removal)).await
 }
 
-/// Deletes removed members' claims: that data cannot rejoin, and would stop the pod after the next scale-up.
+/// Deletes removed members' claims. After a scale-up, a pod with such data could not rejoin the cluster.
 pub(crate) async fn finish_removals(
     api: &Api,
     records: &mut Records<'_>,

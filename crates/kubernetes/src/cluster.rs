@@ -24,7 +24,7 @@ pub(crate) struct Member {
     pub(crate) leader: bool,
     /// The member is the leader, or is connected to it.
     pub(crate) connected: bool,
-    /// It is connected to the leader and has nearly all of its log, so a learner can be promoted.
+    /// The member is connected and has nearly all of the leader's log, so a learner can be promoted.
     pub(crate) caught_up: bool,
     /// False for a member that was added and has not joined yet.
     pub(crate) started: bool,

@@ -1,4 +1,4 @@
-//! How the caller connects to the cluster.
+//! The trait through which the CLI supplies this crate's settings for connecting to the Quorate cluster.
 
 use std::time::Duration;
 
@@ -16,6 +16,6 @@ pub trait Connection {
     fn timeout(&self) -> Duration;
     /// The password of root. Fails if the client does not log in as root.
     fn root_password(&self) -> Result<String, Error>;
-    /// Converts a client's error, and adds which setting to check.
+    /// Converts a client error, adding a hint about which setting to check.
     fn explain(&self, error: quorate_client::Error) -> Error;
 }

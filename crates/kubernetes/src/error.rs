@@ -3,13 +3,13 @@
 /// Why an operation has not finished, in one line for the user.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// It failed, and repeating it will not help.
+    /// The operation failed, and repeating it will not help.
     #[error("{0}")]
     Failed(String),
     /// An option or the environment is wrong.
     #[error("{0}")]
     Usage(String),
-    /// It must be tried again, because it has more steps or waits for something.
+    /// The operation must be tried again, because it has more steps or waits for something.
     #[error("{0}")]
     Retry(String),
 }

@@ -2,8 +2,8 @@
 //! kustomize manifests run.
 //!
 //! [`preflight`] runs before the StatefulSet changes, [`reconcile`] afterwards, and [`prepare`] in each pod's
-//! init container. Each can be interrupted and run again. A *rebuild* is a restore or a recovery: it replaces
-//! the data of every pod once.
+//! init container. Each can be interrupted and run again. A *rebuild* replaces the data of every pod
+//! once: from a backup (a restore), or from one surviving pod after quorum loss (a recovery).
 
 mod api;
 mod auth;

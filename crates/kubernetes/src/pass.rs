@@ -27,8 +27,7 @@ pub(crate) struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Takes at most one step. Ends with [`Error::Retry`], and a line for the log, if another step should
-    /// follow.
+    /// Executes at most one step. Returns [`Error::Retry`], with a log message, if more steps remain.
     pub(crate) async fn advance(
         mut self,
         cluster: &Result<Cluster, Error>,
@@ -39,7 +38,7 @@ impl Pass<'_> {
         }
         let members = cluster.as_ref().map(|cluster| &cluster.members[..]);
         let step = planner(self.set, members.map_err(ToString::to_string));
-        // Looking for the leader can take seconds, in which the pods may have changed.
+        // Check the pods again before deleting one, because finding the leader may have taken seconds.
         if matches!(step, Step::Delete(_) | Step::Evict(_))
             && self.target.observe(self.api).await? != *self.set
         {
@@ -58,20 +57,22 @@ impl Pass<'_> {
             }
             Step::Approve(names) => {
                 for name in &names {
-                    self.approve(name).await?;
+                    self.allow_to_join(name).await?;
                 }
                 let why = format!("{} must join", names.join(" and "));
                 return Err(waiting(&self.set.explain(&why)));
             }
             Step::Change { promote, remove } => {
                 let cluster = cluster.as_ref().map_err(Clone::clone)?;
-                self.change(cluster, &promote, &remove).boxed_local().await?
+                self.change_members(cluster, &promote, &remove)
+                    .boxed_local()
+                    .await?
             }
         };
         Err(Error::Retry(line))
     }
 
-    async fn approve(&self, name: &str) -> Result<(), Error> {
+    async fn allow_to_join(&self, name: &str) -> Result<(), Error> {
         let address = |domain: &String| format!("{name}.{}:{PEER_PORT}", domain.trim_matches('.'));
         let member = v1::AddPendingMemberRequest {
             name: name.to_owned(),
@@ -84,7 +85,7 @@ impl Pass<'_> {
         }
     }
 
-    async fn change(
+    async fn change_members(
         &mut self,
         cluster: &Cluster,
         promote: &[Member],
@@ -106,7 +107,7 @@ impl Pass<'_> {
         Ok(format!("the voters are now {}", names.join(", ")))
     }
 
-    /// The leader may reject a change that was valid a moment ago.
+    /// Treats every error except a denial as temporary: the leader may reject a change that was just valid.
     fn retry_unless_denied(&self, error: ClientError) -> Error {
         match error {
             ClientError::Denied { .. } => self.connection.explain(error),

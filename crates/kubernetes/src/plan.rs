@@ -1,4 +1,4 @@
-//! Chooses the next step of a membership change or an update. No I/O.
+//! Chooses the next step of a membership change or a rolling update of pods. No I/O.
 //!
 //! Kubernetes' own rolling update of a `Parallel` StatefulSet deletes the highest pod even while another is
 //! down. Here a pod is only replaced if the quorum does not depend on it.
@@ -15,7 +15,7 @@ pub(crate) enum Step {
     Delete(Pod),
     /// Replace an outdated pod, if the disruption budget allows it.
     Evict(Pod),
-    /// Let these replicas join.
+    /// Add these pods as pending members, which allows them to join.
     Approve(Vec<String>),
     Change {
         promote: Vec<Member>,
@@ -23,7 +23,7 @@ pub(crate) enum Step {
     },
 }
 
-/// `members` are as the leader sees them, or the reason why they are unknown.
+/// Chooses the next step. `members` is the leader's member list, or the reason why it is unavailable.
 pub(crate) fn next(set: &StatefulSet, members: Result<&[Member], String>) -> Step {
     if let Some(pod) = replaceable_while_down(set, members.as_deref().unwrap_or_default()) {
         return Step::Delete(pod.clone());
@@ -50,14 +50,14 @@ fn replaceable_while_down<'a>(set: &'a StatefulSet, members: &[Member]) -> Optio
     if pods().any(|pod| !pod.is_outdated && (!pod.is_running || pod.has_restarted)) {
         return None;
     }
-    // A replica that runs may vote although it is not ready.
+    // A running replica may vote even if unready, so replace it only if the ready voters are a majority.
     let voters = || members.iter().filter(|member| member.voter);
     let ready = voters().filter(|voter| voter.connected && set.is_ready(&voter.name));
     let has_ready_majority = ready.count() > voters().count() / 2;
     pods().find(|pod| pod.is_outdated && !pod.is_terminating && (!pod.is_running || has_ready_majority))
 }
 
-/// The step towards one voter for each pod of the set. Members with other names are left alone.
+/// Chooses the next step towards having one voter per pod. Members not named like a pod are left alone.
 pub(crate) fn membership(set: &StatefulSet, members: &[Member]) -> Step {
     let desired = set.desired_pods();
     let named =

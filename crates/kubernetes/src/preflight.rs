@@ -1,4 +1,4 @@
-//! Rejects a Helm release that cannot work, and removes members before a scale-down deletes their pods.
+//! A Helm pre-upgrade Job: rejects a release that cannot work, and removes members before a scale-down.
 
 use std::time::Duration;
 
@@ -27,11 +27,11 @@ pub struct Options {
     pub target: Target,
     /// The StatefulSet's new size.
     pub replicas: usize,
-    /// The name of a recovery that will be configured.
+    /// The name of the recovery from quorum loss that the release will configure, if any.
     pub recovery: Option<String>,
     /// How long to wait for a cluster that cannot be scaled down yet.
     pub timeout: Duration,
-    /// The rebuild (a restore or a recovery) that the release asks for.
+    /// The rebuild that the release asks for: a restore from a backup, or a recovery from quorum loss.
     pub request: RebuildRequest,
 }
 
@@ -39,7 +39,7 @@ pub struct Options {
 pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), Error> {
     let api = options.target.api()?;
     let mut log = Log::default();
-    // The Job outlives Helm's timeout, and must not remove members long after its upgrade has failed.
+    // Set a deadline: the Job outlives Helm's timeout, and must not remove members after the upgrade failed.
     let deadline = Instant::now() + options.timeout;
     loop {
         match attempt(&api, options, connection).boxed_local().await {
@@ -63,11 +63,11 @@ async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> R
         Err(error @ Error::Retry(_)) => return Err(error),
         checked => checked,
     };
-    // This Job has replaced the one that drove a running rebuild. The rebuild continues only if this
-    // upgrade requests it again.
+    // This Job replaced the Job that drove any running rebuild. Cancel that rebuild unless this upgrade
+    // requests it again.
     let requested_again = match (&options.request.rebuild, &set.rebuild) {
         (Some(requested), _) => Some(requested.as_str()),
-        // A name without a dot is from chart 0.2.0, which does not tell this Job what it requests.
+        // Chart 0.2.0, whose rebuild names have no dot, passes no request, so assume it is unchanged.
         (None, Some(live)) if !live.name.contains('.') => Some(live.name.as_str()),
         (None, _) => None,
     };

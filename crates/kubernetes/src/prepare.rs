@@ -1,7 +1,9 @@
-//! The init container of a rebuild (a restore or a recovery). It never deletes data. The volume holds:
+//! The init container that replaces a pod's data in a rebuild: a restore from a backup, or a recovery from
+//! one surviving pod after quorum loss. It never deletes data. `KEY` identifies the rebuild. The volume
+//! holds:
 //!
 //! ```text
-//! data/             the data directory; the others are beside it on the volume
+//! data/             the data directory
 //! restoring/data/   a restore that is being written
 //! replaced/KEY/     the data directory as it was before
 //! KEY.done          this volume has been prepared
@@ -74,7 +76,7 @@ pub async fn run(options: &Options) -> Result<(), Error> {
         .parent()
         .ok_or_else(|| Error::Usage("--data-dir: name a directory in the volume".to_owned()))?;
     if let Some(why) = &progress.failure {
-        // Empty pods would form a cluster, and serve it in place of the backup.
+        // Fail: pods without data would form an empty cluster that clients mistake for the restored one.
         if options.restore.is_some() && !exists(&data_dir)? {
             return Err(Error::Failed(format!(
                 "this pod has no data, and the restore has failed: {why}"
@@ -140,7 +142,7 @@ async fn replace_data(options: &Options, data_dir: &Path, volume: &Path) -> Resu
     }
     let restored = staging.join("data");
     if let Err(error) = (options.restore_backup)(restore_request(options, file, &restored)).await {
-        // The replica will go on with its old data, and needs the space.
+        // Free the space, because the replica will continue with its old data.
         let _ = fs::remove_dir_all(&staging);
         return Err(error);
     }
@@ -162,7 +164,7 @@ impl Options {
     }
 }
 
-/// Whether the data is that of a member with an address in another namespace.
+/// Whether the volume was copied from another namespace: its stored peer address is not this pod's.
 fn is_copy(options: &Options, data_dir: &Path) -> bool {
     let (Some(host), Ok(recovery)) = (options.host(&options.name), open_recovery(options, data_dir)) else {
         return false;
@@ -183,8 +185,8 @@ fn restore_request(options: &Options, file: &Path, data_dir: &Path) -> Restore {
         replicas: entries.join(","),
         token: format!("{} {}", options.key, progress.token),
         bump_revision: bump,
-        // Clients may have seen the revisions of an earlier restore that has left no trace. No cluster makes
-        // a million revisions a second, so the time in microseconds is above them all.
+        // Clients may have seen higher revisions than the backup has, even from an earlier restore. No
+        // cluster creates a million revisions a second, so the Unix time in microseconds exceeds all of them.
         target_revision: bump
             .zip(progress.started_us)
             .map(|(amount, started_us)| started_us.saturating_add(amount)),

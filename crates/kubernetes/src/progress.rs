@@ -1,8 +1,8 @@
-//! The stored progress of a rebuild, which is a restore or a recovery.
+//! The stored progress of a rebuild: a restore from a backup, or a recovery from quorum loss.
 //!
-//! A pod's init container changes its data only while the pod is pending here. A marker on the volume alone
-//! would be lost with the volume, and the pod would then be restored a second time, into a cluster whose
-//! writes it has acknowledged.
+//! A pod's init container replaces its data only while the pod is listed in `pending`. A marker file would
+//! not suffice: if the volume were lost, the pod would be restored again and forget writes that it has
+//! acknowledged.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ impl Progress {
         !self.pending.is_empty()
     }
 
-    /// Whether no pod is known to have been changed.
+    /// Whether the rebuild is running and has not replaced any pod's data yet.
     pub(crate) fn is_at_start(&self) -> bool {
         self.is_running() && self.pending == self.pods
     }

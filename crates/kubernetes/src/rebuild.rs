@@ -1,4 +1,4 @@
-//! Starts, tracks and ends a rebuild (a restore or a recovery). `rebuild_plan` chooses its steps.
+//! Runs a rebuild: a restore from a backup, or a recovery from quorum loss. `rebuild_plan` chooses its steps.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -25,7 +25,7 @@ pub struct RebuildRequest {
 }
 
 impl RebuildRequest {
-    /// Verifies the file of a restore.
+    /// Verifies the backup file, if a restore is requested.
     pub(crate) async fn check_file(&self) -> Result<(), Error> {
         let Some(file) = self.restore.clone() else {
             return Ok(());
@@ -107,8 +107,8 @@ async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -
     if request.rollback {
         return Ok(progress.failed("a rollback never starts a restore or a recovery"));
     }
-    // Only the reconciler of the release that requests the rebuild has its file. A name without a dot comes
-    // from the chart of 0.2.0, which does not say which reconciler that is.
+    // Only the reconciler of the requesting Helm release has the backup file, so any other one waits. Chart
+    // 0.2.0, whose rebuild names have no dot, does not identify that reconciler, so skip the check.
     if request.rebuild.as_ref() != Some(&rebuild.name) && rebuild.name.contains('.') {
         let name = &rebuild.name;
         return Err(waiting(&format!("a newer reconciler must start {name}")));

@@ -1,4 +1,5 @@
-//! Chooses the next step of a running rebuild (a restore or a recovery). No I/O.
+//! Chooses the next step of a rebuild, in which each pod's init container replaces (prepares) its data: from
+//! a backup (a restore), or from the `survivor` pod after quorum loss (a recovery). No I/O.
 
 use crate::progress::Progress;
 use crate::stateful_set::{InitState, Pod, Rebuild, StatefulSet};
@@ -14,7 +15,7 @@ pub(crate) enum Step {
     Delete(Vec<Pod>),
 }
 
-/// Why a recovery must not start. While a majority still works, it would create a second cluster.
+/// Returns why a recovery must not start: while a majority still works, it would create a second cluster.
 pub(crate) fn reason_not_to_recover(set: &StatefulSet, rebuild: &str) -> Option<String> {
     let mut unchanged = set.pods.iter().filter(|pod| !pod.is_prepared(rebuild));
     let ready = unchanged.find(|pod| pod.is_ready)?;
@@ -62,7 +63,7 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
     });
     match failure {
         Some(why) if first.is_some() => Step::Record(progress.clone().failed(why)),
-        // The old cluster has stopped by now, so the kubelet's retries lose nothing.
+        // A later pod failed. The old cluster is gone by now, so let the kubelet retry the init container.
         Some(why) => Step::Wait(why),
         None if next_pods.is_empty() => Step::Done,
         None => Step::Wait(format!(
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_with_a_quorum_is_not_recovered_now_or_later() {
+    fn recovery_of_a_cluster_with_a_quorum_fails_permanently() {
         let (mut set, rebuild, mut progress) = started(Some("q-2"));
         set.pods[0].is_ready = true;
         assert!(run(&mut set, &rebuild, &mut progress).is_empty());

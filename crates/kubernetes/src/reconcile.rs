@@ -21,7 +21,7 @@ use crate::{auth, check, claims, plan};
 const BUSY_POLL_EVERY: Duration = Duration::from_secs(1);
 const IDLE_POLL_EVERY: Duration = Duration::from_secs(5);
 
-/// What the reconciler does.
+/// The reconciler's command-line options.
 #[derive(Debug)]
 pub struct Options {
     /// The StatefulSet to reconcile.
@@ -32,7 +32,7 @@ pub struct Options {
     pub watch: bool,
     /// Change nothing, and fail unless the cluster is healthy.
     pub check: bool,
-    /// The rebuild (a restore or a recovery) that may be started.
+    /// The rebuild that may be started: a restore from a backup, or a recovery from quorum loss.
     pub request: RebuildRequest,
 }
 
@@ -54,7 +54,7 @@ pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), E
         api: &api,
         options,
         connection,
-        authenticated: None,
+        auth_enabled_in: None,
         protected: BTreeSet::new(),
     };
     let mut log = Log::default();
@@ -80,14 +80,13 @@ struct Reconciler<'a> {
     connection: &'a dyn Connection,
     /// The id of the cluster in which authentication has been enabled. A restore creates a new cluster, with
     /// the backup's users.
-    authenticated: Option<String>,
-    /// The uids of the pods whose PersistentVolumeClaims `claims::protect` has already handled.
+    auth_enabled_in: Option<String>,
+    /// The uids of the pods whose PersistentVolumeClaims are already annotated against deletion by Argo CD.
     protected: BTreeSet<String>,
 }
 
 impl Reconciler<'_> {
-    /// Takes at most one step. Ends with [`Error::Retry`] if another step should follow, and otherwise
-    /// returns a summary.
+    /// Executes at most one step. Returns a summary, or [`Error::Retry`] if more steps remain.
     async fn pass(&mut self) -> Result<String, Error> {
         let Options {
             target,
@@ -128,13 +127,13 @@ impl Reconciler<'_> {
         let cluster = Cluster::read(self.connection, client, set).await;
         if let Ok(cluster) = &cluster
             && self.options.enable_auth
-            && self.authenticated.as_ref() != Some(&cluster.id)
+            && self.auth_enabled_in.as_ref() != Some(&cluster.id)
             && let Some(leader) = cluster.members.iter().find(|member| member.leader)
         {
             auth::enable(self.connection, &leader.client_address)
                 .boxed_local()
                 .await?;
-            self.authenticated = Some(cluster.id.clone());
+            self.auth_enabled_in = Some(cluster.id.clone());
         }
         pass.advance(&cluster, plan::next).boxed_local().await?;
         check::backups(client, set).await

@@ -17,8 +17,8 @@ const REMOVAL_PREFIX: &str = "removal.";
 /// A member whose removal has been requested, and whose PersistentVolumeClaim has not been deleted yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removal {
-    /// The id of the only cluster that may confirm the removal. After a recovery creates a new cluster, the
-    /// claim may hold the best copy of the data.
+    /// The id of the cluster that the member is removed from. If a recovery from quorum loss has since
+    /// created a new cluster, the claim is kept, because it may hold the best copy of the data.
     pub(crate) cluster: String,
     /// The uid of the claim, unless the RBAC Role of an earlier chart forbade reading it.
     pub(crate) claim: Option<String>,
@@ -61,8 +61,7 @@ impl<'a> Records<'a> {
     /// The progress of a rebuild, whose name is `KEY.NAMESPACE` so that a record copied from another
     /// namespace does not match.
     ///
-    /// The chart of 0.2.0 named it `KEY`. If this StatefulSet has such a record, it is stored again under the
-    /// new name.
+    /// Chart 0.2.0 used only `KEY`. Such a record of this StatefulSet is copied to the new name.
     pub(crate) async fn progress(
         &mut self,
         set: &StatefulSet,

@@ -4,8 +4,7 @@ use serde_json::Value;
 
 pub(crate) const VOTERS_MAX: usize = 5;
 
-/// Annotations of the pod template that name the configured restore or recovery. The chart of 0.2.0 sets only
-/// the second annotation.
+/// Pod template annotations that name the configured [`Rebuild`]. Chart 0.2.0 sets only the second.
 const REBUILD_ANNOTATIONS: [&str; 2] = ["quorate/rebuild-name", "quorate/rebuild"];
 /// For a recovery, this annotation names the pod whose data is kept.
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
@@ -29,7 +28,7 @@ pub(crate) struct StatefulSet {
     pub(crate) pods: Vec<Pod>,
 }
 
-/// A restore or a recovery that the pod template asks for.
+/// A replacement of all pods' data: a restore from a backup, or a recovery from the `survivor` pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rebuild {
     pub(crate) name: String,
@@ -60,11 +59,11 @@ pub(crate) enum InitState {
     /// The pod has no init container, or the container has not exited yet.
     #[default]
     Unfinished,
-    /// It ended because another pod must go first.
+    /// The container exited because another pod must go first.
     Postponed,
-    /// It has failed with this error, and not succeeded since.
+    /// The container has failed with this error, and not succeeded since.
     Failed(String),
-    /// It has succeeded for the rebuild of this name.
+    /// The container has succeeded for the rebuild of this name.
     Prepared(String),
 }
 
@@ -109,8 +108,7 @@ impl StatefulSet {
         self.pod(name).is_some_and(|pod| pod.is_ready)
     }
 
-    /// Prefixes a symptom, such as a name that does not resolve, with Kubernetes' reason why a pod does not
-    /// start.
+    /// Prefixes an error message (`symptom`) with Kubernetes' reason why a pod does not start, if any.
     pub(crate) fn explain(&self, symptom: &str) -> String {
         let blocked_reason = |pod: &Pod| Some(format!("{} {}", pod.name, pod.blocked_reason.as_ref()?));
         match self.pods.iter().find_map(blocked_reason) {

@@ -15,7 +15,7 @@ use crate::stateful_set::{StatefulSet, VOTERS_MAX};
 /// A StatefulSet in this pod's namespace.
 #[derive(Debug)]
 pub struct Target {
-    /// Its name.
+    /// The StatefulSet's name.
     pub statefulset: String,
     /// The domain of its headless service. With authentication on, new replicas may join only from there.
     pub peers_dns: Option<String>,

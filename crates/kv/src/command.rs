@@ -41,19 +41,14 @@ pub enum KvCommand {
     /// Raises or clears an alarm of the etcd API.
     SetAlarm {
         alarm: KvAlarm,
-        /// True raises it, false clears it.
+        /// True raises the alarm, and false clears it.
         active: bool,
     },
     /// Lets a replica join, and reserves its node id.
     AddPendingMember(NewMember),
     /// Changes the peer address of a member that has not started.
-    MovePendingMember {
-        node: NodeId,
-        /// Its new peer address.
-        peer_address: String,
-    },
-    /// Removes a pending member. Only the leader's membership task proposes this, so that it cannot race with
-    /// a join.
+    MovePendingMember { node: NodeId, peer_address: String },
+    /// Removes a pending member. Only the leader's membership task proposes this, to avoid racing a join.
     RemovePendingMember { node: NodeId },
 }
 
@@ -64,7 +59,7 @@ impl KvCommand {
             Self::Txn(txn) => Some(KvRequirement::Txn(txn)),
             Self::GrantLease { .. } => Some(KvRequirement::Authenticated),
             Self::RevokeLease { lease } => Some(KvRequirement::WriteLease(*lease)),
-            // A replica proposes it during the first login, before any token can exist.
+            // A replica proposes `InitSecret` during the first login, before any token can exist.
             Self::Auth(KvAuthChange::InitSecret { .. }) => None,
             Self::Auth(_) => Some(KvRequirement::Root),
             _ => None,
@@ -90,7 +85,7 @@ impl KvCommand {
         }
     }
 
-    /// The feature level that the command needs.
+    /// The feature level (like etcd's cluster version) that the command needs.
     pub fn feature_level(&self) -> u32 {
         match self {
             Self::Txn(_) | Self::Compact { .. } => feature::KV,
@@ -201,7 +196,7 @@ pub enum KvReply {
         /// Whether the member was pending before the command.
         existed: bool,
     },
-    /// `count` is the number of leases that the command ended.
+    /// `count` is the number of leases that the command expired.
     LeasesExpired {
         count: u64,
     },

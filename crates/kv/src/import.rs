@@ -45,7 +45,7 @@ impl KvImport {
         self.revision = self.revision.max(revision);
     }
 
-    /// Puts a row, or deletes it with `None`. Calls must come in the order of their revisions.
+    /// Puts a key's value and metadata (`row`), or deletes the key if `None`. Call this in revision order.
     pub fn change(&mut self, revision: Revision, key: Bytes, row: Option<Row>) {
         self.advance(revision);
         let (key, before, after) = match row {
@@ -75,9 +75,8 @@ impl KvImport {
         }
     }
 
-    /// Declares that the database has lost no change of the compacted revision, so that a watch may start
-    /// there.
-    pub fn has_all_compacted_changes(&mut self) {
+    /// Declares that all changes of the compacted revision were imported, so that a watch may start there.
+    pub fn mark_compacted_revision_complete(&mut self) {
         self.has_all_compacted_changes = true;
     }
 
@@ -91,8 +90,7 @@ impl KvImport {
         self.leases.insert(lease, ttl_s);
     }
 
-    /// Adds, with the longest TTL, each lease that a key refers to and that does not exist. Returns their
-    /// ids.
+    /// Creates each missing lease that a key refers to, with the longest TTL. Returns their ids.
     pub fn add_missing_leases(&mut self) -> Vec<i64> {
         let used = self.rows.values().map(|row| row.lease);
         let missing: BTreeSet<i64> = used
@@ -128,7 +126,7 @@ impl KvImport {
 
     /// Builds the store.
     pub fn finish(mut self) -> KvStore {
-        // The history must end at the current revision, or watchers never catch up. If not, compact it all.
+        // Compact all history if it ends before the current revision, or watchers would never catch up.
         let end = self.history.last().map_or(Revision(1), |set| set.revision);
         if end < self.revision && self.compacted < self.revision {
             self.compacted = self.revision;
@@ -149,7 +147,7 @@ impl KvImport {
 }
 
 impl KvStore {
-    /// A copy of the store advanced to `revision` and compacted at it. `revision` must not be older.
+    /// A copy of the store advanced to `revision` and compacted at it. `revision` must not be in the past.
     #[must_use]
     pub fn at_revision(&self, revision: Revision) -> Self {
         let history = History::restored(revision.next(), []);

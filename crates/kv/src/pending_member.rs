@@ -11,8 +11,7 @@ use quorate_types::{Member, NodeId};
 
 pub(crate) const PENDING: Table<u64, PendingMember> = Table::new(TableTag::PendingMember);
 
-/// Describes a replica that may join. The caller validates the name and the address, and gives at least one
-/// of them.
+/// A replica that may join. The caller validates the name and the address, and sets at least one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewMember {
     /// The name that the replica must have; empty allows any name.
@@ -45,8 +44,9 @@ stored_struct! {
 }
 
 impl PendingMember {
-    /// Whether `member` is this pending member after it has started. The name and address count too: without
-    /// authentication, a replica may have joined under another id just before it was added.
+    /// Whether `member` is this pending member after it has started. A matching name and address suffice,
+    /// because without authentication the replica may have joined under another id just before this record
+    /// was added.
     pub fn started_as(&self, member: &Member) -> bool {
         member.node == self.node || self.new.matches(member)
     }

@@ -25,9 +25,9 @@ pub enum KvRequirement<'a> {
     Root,
     /// Read access to a range.
     Read {
-        /// As in [`crate::KvRange`].
+        /// The first key.
         key: &'a Bytes,
-        /// As in [`crate::KvRange`].
+        /// The end of the range, as in etcd.
         range_end: &'a Bytes,
     },
     /// Access for every compare and operation of a transaction.
@@ -44,7 +44,8 @@ pub enum KvRequirement<'a> {
     Role(&'a str),
 }
 
-static NO_END: Bytes = Bytes::new();
+/// The empty `range_end`, which selects a single key.
+static SINGLE_KEY: Bytes = Bytes::new();
 
 impl KvStore {
     /// Checks that `caller` has the permission. Every request is allowed while authentication is disabled.
@@ -71,7 +72,7 @@ impl KvStore {
             KvRequirement::ReadLease(lease) => self.permits_lease(user, KvAccess::Read, lease),
             KvRequirement::ReadLeases => {
                 let mut keys = self.leased_keys();
-                keys.try_for_each(|key| auth.check_access(user, KvAccess::Read, key, &NO_END))
+                keys.try_for_each(|key| auth.check_access(user, KvAccess::Read, key, &SINGLE_KEY))
             }
             KvRequirement::User(name) => require(caller.user == name),
             KvRequirement::Role(role) => require(user.has_role(role)),
@@ -104,12 +105,12 @@ impl KvStore {
     /// Attaching a key to a lease needs the same permission as revoking that lease.
     fn permits_put(&self, user: &KvUser, put: &KvPut) -> Result<(), KvAuthRule> {
         let auth = self.auth();
-        auth.check_access(user, KvAccess::Write, &put.key, &NO_END)?;
+        auth.check_access(user, KvAccess::Write, &put.key, &SINGLE_KEY)?;
         if put.lease != 0 {
             self.permits_lease(user, KvAccess::Write, put.lease)?;
         }
         if put.prev_kv {
-            auth.check_access(user, KvAccess::Read, &put.key, &NO_END)?;
+            auth.check_access(user, KvAccess::Read, &put.key, &SINGLE_KEY)?;
         }
         Ok(())
     }
@@ -117,6 +118,6 @@ impl KvStore {
     fn permits_lease(&self, user: &KvUser, access: KvAccess, lease: i64) -> Result<(), KvAuthRule> {
         let auth = self.auth();
         self.lease_keys(lease)
-            .try_for_each(|key| auth.check_access(user, access, key, &NO_END))
+            .try_for_each(|key| auth.check_access(user, access, key, &SINGLE_KEY))
     }
 }

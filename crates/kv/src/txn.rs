@@ -4,7 +4,7 @@
 //! Everything is validated before the first write. The operations of the chosen branch run in order, and each
 //! sees the writes before it. All writes share one revision.
 //!
-//! The API layer validates the shape of a request, such as the number of operations and duplicate keys.
+//! The API layer checks the number of operations in a request, duplicate keys and the like.
 
 use std::sync::Arc;
 
@@ -83,8 +83,7 @@ pub enum KvOp {
 pub struct KvRange {
     /// The first key.
     pub key: Bytes,
-    /// The exclusive end of the range. Empty means `key` alone, and one zero byte means every key from `key`
-    /// on.
+    /// The exclusive end. Empty means `key` alone, and one zero byte means every key from `key` on.
     pub range_end: Bytes,
     /// The maximum number of rows; 0 means no limit.
     pub limit: u64,
@@ -201,8 +200,7 @@ pub struct KvTxnReply {
     pub revision: Revision,
     /// The result of the outermost transaction.
     pub result: KvTxnResult,
-    /// Whether range results and previous values were omitted for size. [`crate::rebuild_rows`] restores
-    /// them.
+    /// Whether range results and previous values were too large to cache; see [`crate::rebuild_rows`].
     pub rows_omitted: bool,
 }
 

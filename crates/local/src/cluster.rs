@@ -36,7 +36,7 @@ impl Cluster {
     /// When the plan has more than five replicas, or outside a tokio runtime.
     #[allow(
         clippy::unused_async,
-        reason = "starting needs the runtime, and a caller should see that"
+        reason = "`async` shows callers that this needs a tokio runtime"
     )]
     pub async fn start(plan: Plan) -> Result<Self, LocalError> {
         assert!(
@@ -62,11 +62,10 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts one more replica, which joins the cluster. Its [`Process::node`] is 0, because the cluster
-    /// assigns its id.
+    /// Starts one more replica, which joins. Its [`Process::node`] is 0, because the cluster assigns its id.
     ///
     /// # Panics
-    /// When there are five already, or outside a tokio runtime.
+    /// When there are already five replicas, or outside a tokio runtime.
     pub fn add(&mut self) -> Result<&Process, LocalError> {
         let name = NAMES
             .get(self.processes.len())
@@ -256,8 +255,7 @@ fn replica_spec(name: &str, ports: &Ports) -> String {
     )
 }
 
-/// The ports recorded in this directory, or else free ones, which are then recorded. If given, `first` is
-/// used as the first replica's client port.
+/// Loads the ports saved in `directory`, or picks and saves free ones. `first` is then the first client port.
 fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Result<Vec<Ports>, LocalError> {
     let path = directory.join("ports");
     let numbers = match std::fs::read_to_string(&path)

@@ -14,7 +14,7 @@ const FIRST: u16 = 15_000;
 const LAST: u16 = 31_999;
 const ATTEMPTS: usize = 200;
 
-/// Finds `count` consecutive free ports on 127.0.0.1. Other test processes can use them too.
+/// Finds `count` consecutive free ports on 127.0.0.1. They are not reserved against other processes.
 pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
     let error = LocalError::Ports { wanted: count };
     let Some(last_start) = u16::try_from(count)

@@ -60,8 +60,7 @@ struct Instance {
     pid: Pid,
     /// Owned by the task that waits for the exit.
     child: Weak<Mutex<Child>>,
-    /// SIGKILL was sent. The process will certainly exit, even if that has not been observed yet, so later
-    /// signals are rejected.
+    /// SIGKILL was sent, so later signals are rejected, even before the exit has been observed.
     is_killed: bool,
 }
 
@@ -111,7 +110,7 @@ impl Process {
         address(self.ports.peer)
     }
 
-    /// The address of the liveness port.
+    /// The address of the port on which peers check that this replica is alive.
     #[must_use]
     pub fn liveness_address(&self) -> String {
         address(self.ports.liveness)
@@ -171,8 +170,7 @@ impl Process {
         };
         let child = Command::new(&self.program)
             .args(&self.arguments)
-            // If inherited, these would partly configure TLS for the replica. Only the plan should configure
-            // it.
+            // Only the explicit arguments may configure TLS, so do not inherit these variables.
             .env_remove("QUORATE_TLS_CERT")
             .env_remove("QUORATE_TLS_KEY")
             .env_remove("QUORATE_TLS_CA")
@@ -180,8 +178,7 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::from(log))
-            // Keep terminal signals such as Ctrl-C from the replica. The owner receives them, and stops its
-            // replicas in its own order.
+            // Shield the replica from Ctrl-C. The parent receives it, and stops the replicas in order.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -357,7 +354,7 @@ mod tests {
             assert_eq!(process.state(), State::Running);
             process.pause().expect("pauses");
             process.kill().expect("a paused process can be killed");
-            // This holds whether or not the exit has been observed yet.
+            // Resuming fails whether or not the exit has been observed yet.
             assert!(matches!(process.resume(), Err(LocalError::NotRunning(_))));
             process.exited().await;
             assert!(matches!(process.state(), State::Exited(how) if how.contains("signal")));

@@ -12,7 +12,7 @@ use crate::state::State;
 pub(crate) fn state(state: &State) -> Result<(), Inconsistency> {
     let counts = rows(state.metadata())?;
     let (meta, clients) = (&state.metadata().rows, &state.clients);
-    let sums = [
+    let checks = [
         ("counts", counts == state.coordinator.object_counts),
         ("digest of the rows", meta.digest() == meta.recomputed_digest()),
         (
@@ -26,7 +26,7 @@ pub(crate) fn state(state: &State) -> Result<(), Inconsistency> {
             clients.digest() == clients.recomputed_digest(),
         ),
     ];
-    match sums.into_iter().find(|(_, is_correct)| !is_correct) {
+    match checks.into_iter().find(|(_, is_correct)| !is_correct) {
         Some((what, _)) => Err(Inconsistency::Recomputed { what }),
         None => Ok(()),
     }

@@ -39,8 +39,7 @@ use crate::reply::Reply;
 pub struct IdleClient {
     /// The client id.
     pub client: ClientId,
-    /// The log time of the client's last write when it was selected. If it has written since, it is not
-    /// evicted.
+    /// The log time of the client's last write when it was selected. A later write cancels the eviction.
     pub last_used: LogTime,
 }
 
@@ -83,7 +82,6 @@ impl Clients {
         self.clients.len()
     }
 
-    /// The number of cached results of all clients.
     pub(crate) fn results(&self) -> usize {
         self.results
     }
@@ -156,7 +154,7 @@ impl Clients {
     }
 
     /// The clients that the leader should evict, least recently used first: those idle for too long in log
-    /// time, and those above the limit. Returns no more than one command may evict.
+    /// time, and those above the limit. The list is capped at `EVICTIONS_PER_COMMAND_MAX`.
     pub(crate) fn to_evict(&self, log_time: LogTime) -> Vec<IdleClient> {
         let mut all: Vec<_> = self
             .clients
@@ -347,8 +345,7 @@ mod tests {
 
     use super::*;
     use crate::command::Command;
-    use crate::fixture::Log;
-    use crate::fixture::{create, create_with, drop_named, format_outcome};
+    use crate::fixture::{TestMachine, create, create_with, drop_named, format_outcome};
     use crate::machine::Machine;
     use crate::reply::Outcome;
 
@@ -362,113 +359,113 @@ mod tests {
         })
     }
 
-    fn cached_results(log: &Log) -> u64 {
-        log.machine.image().counts().answers
+    fn cached_results(node: &TestMachine) -> u64 {
+        node.machine.image().counts().answers
     }
 
-    fn registered() -> Log {
-        let mut log = Log::new();
-        assert!(log.apply(&Command::RegisterClient { client: C }).is_ok());
-        log
+    fn registered() -> TestMachine {
+        let mut node = TestMachine::new();
+        assert!(node.apply(&Command::RegisterClient { client: C }).is_ok());
+        node
     }
 
     /// Applies a request. Returns its outcome as text, and whether that came from the cache.
-    fn send(log: &mut Log, sequence: u64, floor: u64, command: &Command) -> (String, bool) {
-        let applied = log.apply_at(0, request(sequence, floor), command);
+    fn send(node: &mut TestMachine, sequence: u64, floor: u64, command: &Command) -> (String, bool) {
+        let applied = node.apply_at(0, request(sequence, floor), command);
         (format_outcome(applied.outcome), applied.replayed)
     }
 
-    fn allocate_id(log: &mut Log, sequence: u64, floor: u64) -> Outcome {
+    fn allocate_id(node: &mut TestMachine, sequence: u64, floor: u64) -> Outcome {
         let command = Command::from(AllocId { count: 1 });
-        log.apply_at(0, request(sequence, floor), &command).outcome
+        node.apply_at(0, request(sequence, floor), &command).outcome
     }
 
     #[test]
     fn duplicate_request_gets_the_cached_result_and_is_not_executed() {
-        let mut log = registered();
-        let first = allocate_id(&mut log, 1, 1);
-        let before = log.machine.image();
-        let applied = log.apply_at(0, request(1, 1), &create("books"));
+        let mut node = registered();
+        let first = allocate_id(&mut node, 1, 1);
+        let before = node.machine.image();
+        let applied = node.apply_at(0, request(1, 1), &create("books"));
         assert_eq!(
             (applied.outcome, applied.replayed, applied.change_set),
             (first, true, None)
         );
-        assert!(!log.machine.image().has_collection("", "books"));
-        assert_eq!(log.machine.image().revision(), before.revision());
+        assert!(!node.machine.image().has_collection("", "books"));
+        assert_eq!(node.machine.image().revision(), before.revision());
     }
 
     #[test]
     fn result_is_cached_until_it_is_acknowledged() {
-        let mut log = registered();
-        let first = allocate_id(&mut log, 1, 1);
-        assert_eq!(log.machine.image().cached_result(C, 1), Some(first));
-        assert_eq!(log.machine.image().cached_result(C, 2), None);
-        assert_eq!(log.machine.image().cached_result(ClientId(1), 1), None);
-        assert!(allocate_id(&mut log, 2, 2).is_ok());
-        assert_eq!(log.machine.image().cached_result(C, 1), None, "acknowledged");
+        let mut node = registered();
+        let first = allocate_id(&mut node, 1, 1);
+        assert_eq!(node.machine.image().cached_result(C, 1), Some(first));
+        assert_eq!(node.machine.image().cached_result(C, 2), None);
+        assert_eq!(node.machine.image().cached_result(ClientId(1), 1), None);
+        assert!(allocate_id(&mut node, 2, 2).is_ok());
+        assert_eq!(node.machine.image().cached_result(C, 1), None);
     }
 
     #[test]
     fn rejected_request_stays_rejected_after_the_cause_is_gone() {
-        let mut log = registered();
-        assert!(log.apply(&create("books")).is_ok());
+        let mut node = registered();
+        assert!(node.apply(&create("books")).is_ok());
         let other = create_with("books", |create| create.shards = 2);
-        let (rejection, replayed) = send(&mut log, 1, 1, &other);
+        let (rejection, replayed) = send(&mut node, 1, 1, &other);
         assert!(rejection.contains("already") && !replayed);
-        assert!(log.apply(&drop_named("books")).is_ok());
-        assert_eq!(send(&mut log, 1, 1, &other), (rejection, true));
-        assert!(!log.machine.image().has_collection("", "books"));
+        assert!(node.apply(&drop_named("books")).is_ok());
+        assert_eq!(send(&mut node, 1, 1, &other), (rejection, true));
+        assert!(!node.machine.image().has_collection("", "books"));
     }
 
     #[test]
     fn request_below_the_floor_is_not_executed() {
-        let mut log = registered();
+        let mut node = registered();
         for sequence in 1..=3 {
-            assert!(allocate_id(&mut log, sequence, 1).is_ok());
+            assert!(allocate_id(&mut node, sequence, 1).is_ok());
         }
-        assert_eq!(cached_results(&log), 3);
-        assert!(allocate_id(&mut log, 4, 3).is_ok());
-        assert_eq!(cached_results(&log), 2);
+        assert_eq!(cached_results(&node), 3);
+        assert!(allocate_id(&mut node, 4, 3).is_ok());
+        assert_eq!(cached_results(&node), 2);
         let below_floor = "request 2 is below the floor 3 that its client has acknowledged; its cached result was discarded";
         assert_eq!(
-            send(&mut log, 2, 1, &create("books")),
+            send(&mut node, 2, 1, &create("books")),
             (below_floor.to_owned(), false)
         );
         assert!(
-            send(&mut log, 3, 1, &create("books")).1,
+            send(&mut node, 3, 1, &create("books")).1,
             "the result at the floor is cached"
         );
-        assert!(!log.machine.image().has_collection("", "books"));
+        assert!(!node.machine.image().has_collection("", "books"));
     }
 
     #[test]
     fn requests_may_arrive_out_of_order() {
-        let mut log = registered();
-        let second = allocate_id(&mut log, 2, 1);
-        let first = allocate_id(&mut log, 1, 1);
+        let mut node = registered();
+        let second = allocate_id(&mut node, 2, 1);
+        let first = allocate_id(&mut node, 1, 1);
         assert_eq!(
-            (allocate_id(&mut log, 1, 1), allocate_id(&mut log, 2, 1)),
+            (allocate_id(&mut node, 1, 1), allocate_id(&mut node, 2, 1)),
             (first, second)
         );
     }
 
     #[test]
     fn largest_sequence_number_survives_a_snapshot() {
-        let mut log = registered();
-        let result = allocate_id(&mut log, u64::MAX, u64::MAX);
+        let mut node = registered();
+        let result = allocate_id(&mut node, u64::MAX, u64::MAX);
         assert!(result.is_ok());
-        let records = log
+        let records = node
             .machine
             .image()
             .snapshot_records()
             .map(Ok::<_, std::convert::Infallible>);
-        log.machine = Machine::restore(records).expect("just written");
-        assert_eq!(allocate_id(&mut log, u64::MAX, 0), result);
+        node.machine = Machine::restore(records).expect("a valid snapshot");
+        assert_eq!(allocate_id(&mut node, u64::MAX, 0), result);
     }
 
     #[test]
     fn invalid_request_ids_are_rejected() {
-        let mut log = registered();
+        let mut node = registered();
         let cases = [
             (0, 0, "the parameter request.sequence is empty"),
             (
@@ -483,93 +480,96 @@ mod tests {
             ),
         ];
         for (sequence, floor, want) in cases {
-            let before = log.machine.image().counts();
+            let before = node.machine.image().counts();
             assert_eq!(
-                send(&mut log, sequence, floor, &create("books")),
+                send(&mut node, sequence, floor, &create("books")),
                 (want.to_owned(), false)
             );
-            assert_eq!(log.machine.image().counts(), before);
+            assert_eq!(node.machine.image().counts(), before);
         }
     }
 
     #[test]
     fn an_unknown_client_executes_nothing() {
-        let mut log = Log::new();
+        let mut node = TestMachine::new();
         let unknown = "client 0000000000000000000000000000000c is not registered, or was evicted, so it is unknown whether the request was executed earlier; register with a new random id";
         assert_eq!(
-            send(&mut log, 1, 1, &create("books")),
+            send(&mut node, 1, 1, &create("books")),
             (unknown.to_owned(), false)
         );
-        assert!(!log.machine.image().has_collection("", "books"));
-        assert_eq!(cached_results(&log), 0);
+        assert!(!node.machine.image().has_collection("", "books"));
+        assert_eq!(cached_results(&node), 0);
     }
 
     #[test]
     fn evicted_client_cannot_register_again() {
-        let mut log = registered();
-        assert!(allocate_id(&mut log, 1, 1).is_ok());
+        let mut node = registered();
+        assert!(allocate_id(&mut node, 1, 1).is_ok());
         let evict = Command::EvictClients {
             clients: vec![IdleClient {
                 client: C,
-                last_used: log.machine.image().log_time(),
+                last_used: node.machine.image().log_time(),
             }],
         };
-        assert_eq!(log.apply(&evict), Ok(Reply::ClientsEvicted { count: 1 }));
-        assert_eq!(log.apply(&evict), Ok(Reply::ClientsEvicted { count: 0 }));
-        let counts = log.machine.image().counts();
+        assert_eq!(node.apply(&evict), Ok(Reply::ClientsEvicted { count: 1 }));
+        assert_eq!(node.apply(&evict), Ok(Reply::ClientsEvicted { count: 0 }));
+        let counts = node.machine.image().counts();
         assert_eq!((counts.clients, counts.answers), (0, 0));
         let register = Command::RegisterClient { client: C };
-        assert_eq!(log.apply(&register), Err(Rejection::ClientUnknown { client: C }));
+        assert_eq!(node.apply(&register), Err(Rejection::ClientUnknown { client: C }));
         assert_eq!(
-            allocate_id(&mut log, 1, 1),
+            allocate_id(&mut node, 1, 1),
             Err(Rejection::ClientUnknown { client: C })
         );
     }
 
     #[test]
-    fn a_request_that_evicts_its_own_client_leaves_nothing_behind() {
-        let mut log = registered();
+    fn a_request_that_evicts_its_own_client_caches_no_result() {
+        let mut node = registered();
         let clients = vec![IdleClient {
             client: C,
-            last_used: log.machine.image().log_time(),
+            last_used: node.machine.image().log_time(),
         }];
-        let evicted = log.apply_at(0, request(1, 1), &Command::EvictClients { clients });
+        let evicted = node.apply_at(0, request(1, 1), &Command::EvictClients { clients });
         assert_eq!(evicted.outcome, Ok(Reply::ClientsEvicted { count: 1 }));
-        assert_eq!(cached_results(&log), 0);
+        assert_eq!(cached_results(&node), 0);
     }
 
     #[test]
-    fn a_client_that_has_written_since_is_not_evicted() {
-        let mut log = registered();
+    fn a_client_that_wrote_after_being_selected_is_not_evicted() {
+        let mut node = registered();
         let clients = vec![IdleClient {
             client: C,
-            last_used: log.machine.image().log_time(),
+            last_used: node.machine.image().log_time(),
         }];
         let allocate = Command::from(AllocId { count: 1 });
-        assert!(log.apply_at(5_000, request(1, 1), &allocate).outcome.is_ok());
+        assert!(node.apply_at(5_000, request(1, 1), &allocate).outcome.is_ok());
         let evict = Command::EvictClients { clients };
-        assert_eq!(log.apply(&evict), Ok(Reply::ClientsEvicted { count: 0 }));
-        assert!(log.machine.image().is_registered(C));
+        assert_eq!(node.apply(&evict), Ok(Reply::ClientsEvicted { count: 0 }));
+        assert!(node.machine.image().is_registered(C));
     }
 
     #[test]
     fn requests_over_the_result_limit_are_rejected_until_the_floor_rises() {
-        let mut log = registered();
+        let mut node = registered();
         let max = CLIENT_RESULTS_MAX as u64;
         for sequence in 1..=max {
-            assert!(allocate_id(&mut log, sequence, 1).is_ok());
+            assert!(allocate_id(&mut node, sequence, 1).is_ok());
         }
         assert_eq!(
-            allocate_id(&mut log, max + 1, 1),
+            allocate_id(&mut node, max + 1, 1),
             Err(Rejection::ClientResultsLimit)
         );
-        assert!(allocate_id(&mut log, 7, 1).is_ok(), "a duplicate gets its result");
+        assert!(
+            allocate_id(&mut node, 7, 1).is_ok(),
+            "a duplicate gets its result"
+        );
         assert_eq!(
-            allocate_id(&mut log, max + 1, 1),
+            allocate_id(&mut node, max + 1, 1),
             Err(Rejection::ClientResultsLimit)
         );
-        assert!(allocate_id(&mut log, max + 1, 2).is_ok());
-        assert_eq!(cached_results(&log), max);
+        assert!(allocate_id(&mut node, max + 1, 2).is_ok());
+        assert_eq!(cached_results(&node), max);
     }
 
     #[test]

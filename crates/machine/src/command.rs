@@ -1,4 +1,5 @@
-//! The commands that change the state, with the stored form and the feature level of each.
+//! The commands that change the state, with their stored protobuf form and the feature level (like etcd's
+//! cluster version) that each needs.
 
 use quorate_coordinator::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, CoordinatorCommand, CreateAlias,

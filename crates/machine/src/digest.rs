@@ -12,8 +12,8 @@ use crate::state::State;
 
 /// The digest without the log position and log time, which advance even when an entry changes nothing.
 ///
-/// Feature levels above [`feature::WORK`] are ignored. Raising them changes no rows, and a newer build raises
-/// them as soon as it restores a backup, which must not change this digest.
+/// The feature level (cluster version) is capped at [`feature::WORK`]. Higher levels change no rows, and a
+/// newer build raises the level right after restoring a backup, which must not change this digest.
 pub(crate) fn content(state: &State) -> u128 {
     let input = with_rows(DigestInput::new(b'd', 128), state.metadata())
         .number(u64::from(

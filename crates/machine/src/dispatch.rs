@@ -29,7 +29,7 @@ pub(crate) fn execute(
         Command::RegisterClient { client } => (state.clients.register(*client, metadata.log_time)?, None),
         Command::EvictClients { clients } => (state.clients.evict(clients)?, None),
         &Command::RaiseFeatureLevel { level } => {
-            // Raising to the current level succeeds, because two leaders may propose the same level.
+            // Raising to the has level succeeds, because two leaders may propose the same level.
             let has = metadata.counters.feature_level;
             if level < has {
                 return Err(Rejection::FeatureLevel { needs: level, has });
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
     use crate::error::check_known;
-    use crate::fixture::Log;
+    use crate::fixture::TestMachine;
     use crate::state::State;
 
     #[test]
@@ -88,7 +88,9 @@ mod tests {
             ),
             (10, CoordinatorCommand::RoleHeartbeat(RoleHeartbeat::default())),
         ] {
-            let rejection = Log::new().apply(&command.into()).expect_err("below its level");
+            let rejection = TestMachine::new()
+                .apply(&command.into())
+                .expect_err("level too low");
             let want = format!("this request needs feature level {level}, but the cluster is at 1");
             assert_eq!(rejection.to_string(), want);
         }
@@ -97,7 +99,7 @@ mod tests {
     #[test]
     fn an_entry_of_an_unknown_level_stops_the_replica() {
         assert!(check_known(Index(7), 1, 1).is_ok());
-        let error = check_known(Index(7), 2, 1).expect_err("unknown");
+        let error = check_known(Index(7), 2, 1).expect_err("unsupported level");
         assert_eq!(
             error.to_string(),
             "entry 7 needs feature level 2, but this build supports up to 1; install the release that the other replicas run"

@@ -11,7 +11,6 @@ use crate::clients::RequestId;
 use crate::command::Command;
 use crate::error::{ApplyError, check_known};
 
-/// A decoded entry.
 pub(crate) struct Entry {
     pub(crate) stamp_ms: u64,
     pub(crate) feature_level: u32,
@@ -45,11 +44,11 @@ impl Command {
     }
 }
 
-/// Reads an entry. `known_level` is checked first, because this build may be unable to read the rest.
-pub(crate) fn decode(index: Index, bytes: &[u8], known_level: u32) -> Result<Entry, ApplyError> {
+/// Decodes an entry. Its feature level is checked first, because a newer command may not decode at all.
+pub(crate) fn decode(index: Index, bytes: &[u8], supported_level: u32) -> Result<Entry, ApplyError> {
     let entry: v1::Entry =
         envelope::open(bytes).map_err(|source| ApplyError::Unreadable { index, source })?;
-    check_known(index, entry.feature_level, known_level)?;
+    check_known(index, entry.feature_level, supported_level)?;
     let unknown = |what| ApplyError::Unknown { index, what };
     let request = Stored::from_stored(entry.request).map_err(unknown)?;
     let command = entry.command.ok_or(unknown("a command"))?;
@@ -79,7 +78,7 @@ mod tests {
         super::decode(Index(3), bytes, 1).map_err(|error| error.to_string())
     }
 
-    fn sealed(change: impl Fn(&mut v1::Entry)) -> Bytes {
+    fn encoded(change: impl Fn(&mut v1::Entry)) -> Bytes {
         let mut entry = v1::Entry {
             stamp_ms: 5,
             feature_level: 1,
@@ -116,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn undecodable_entries_are_faults() {
+    fn undecodable_entries_are_apply_errors() {
         let unknown_worker = v1::OpenSession {
             worker: Some(v1::Worker {
                 kind: 99,
@@ -133,23 +132,23 @@ mod tests {
             (Bytes::from_static(&[9]), "entry 3 cannot be read"),
             (Bytes::from_static(&[1, 0xff, 0xff]), "entry 3 cannot be read"),
             (
-                sealed(|entry| entry.command = None),
+                encoded(|entry| entry.command = None),
                 "entry 3 has a command that this build does not know; a newer release may have written it",
             ),
             (
-                sealed(|entry| (entry.command, entry.feature_level) = (None, 2)),
+                encoded(|entry| (entry.command, entry.feature_level) = (None, 2)),
                 "entry 3 needs feature level 2, but this build supports up to 1; install the release that the other replicas run",
             ),
             (
-                sealed(|entry| entry.request = Some(v1::RequestId::default())),
+                encoded(|entry| entry.request = Some(v1::RequestId::default())),
                 "entry 3 has a client id that this build does not know; a newer release may have written it",
             ),
             (
-                sealed(|entry| entry.command = Some(StoredCommand::OpenSession(unknown_worker.clone()))),
+                encoded(|entry| entry.command = Some(StoredCommand::OpenSession(unknown_worker.clone()))),
                 "entry 3 has a value of WorkerKind that this build does not know; a newer release may have written it",
             ),
             (
-                sealed(|entry| entry.command = Some(StoredCommand::CreateCollection(bad_create.clone()))),
+                encoded(|entry| entry.command = Some(StoredCommand::CreateCollection(bad_create.clone()))),
                 "entry 3 has a value of ConsistencyLevel that this build does not know; a newer release may have written it",
             ),
         ];

@@ -31,7 +31,7 @@ pub enum ApplyError {
         /// A description of that part.
         what: &'static str,
     },
-    /// The entry needs a feature level that this build does not support.
+    /// The entry needs a feature level (like etcd's cluster version) that this build does not support.
     #[error(
         "entry {index} needs feature level {needs}, but this build supports up to {known}; install the \
          release that the other replicas run"

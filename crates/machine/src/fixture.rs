@@ -11,13 +11,13 @@ use crate::reply::{Outcome, Reply};
 /// A state with more rows is not audited after every command, because that would be slow.
 const AUDITED_ROWS_MAX: u64 = 1_000;
 
-/// A machine with its next log index, which also serves as the clock.
-pub(crate) struct Log {
+/// A state machine that numbers the entries itself. `apply` also uses the index as the timestamp.
+pub(crate) struct TestMachine {
     pub(crate) machine: Machine,
     next: u64,
 }
 
-impl Log {
+impl TestMachine {
     pub(crate) fn new() -> Self {
         Self {
             machine: Machine::genesis(),

@@ -5,17 +5,16 @@ use std::sync::Arc;
 
 use quorate_kv::KvImport;
 use quorate_state::feature;
-use quorate_types::Index;
-use quorate_types::Revision;
 use quorate_types::limits::KV_RESTORED_REVISION_MAX;
+use quorate_types::{Index, Revision};
 
 use crate::command::Command;
 use crate::image::Image;
 use crate::machine::Machine;
 
 impl Image {
-    /// The state of a new cluster with an imported etcd store. Its feature level is fixed, so that later
-    /// releases build the same state from the same file.
+    /// The state (`Image`) of a new cluster with an imported etcd store. Its feature level (cluster version)
+    /// is fixed, so that later releases build the same state from the same file.
     pub fn imported(import: KvImport) -> Self {
         let level = feature::ETCD_OPERATIONS;
         let raise = Command::RaiseFeatureLevel { level }.encode(0, None);

@@ -51,22 +51,19 @@ pub struct DecodedEntry {
 }
 
 impl DecodedEntry {
-    /// Decodes the entry at `index`. An [`ApplyError`] stops the replica: the entry cannot be read, or is too
-    /// new.
+    /// Decodes the entry at `index`. Fails if it is unreadable or too new, which must stop the replica.
     pub fn new(index: Index, entry: &[u8]) -> Result<Self, ApplyError> {
         let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
         Ok(Self { index, entry })
     }
 
-    /// Whether the time to apply the entry can grow with the size of the state, and not only with the size of
-    /// the entry.
+    /// Whether the time to apply the entry can grow with the size of the state.
     pub fn is_bulk(&self) -> bool {
         self.entry.command.as_kv().is_some_and(KvCommand::is_bulk)
     }
 }
 
-/// Restores like [`Machine::restore_own`], but one record at a time, so that the whole snapshot need not be
-/// in memory.
+/// Restores like [`Machine::restore_own`], one record at a time, without buffering the whole snapshot.
 #[derive(Default)]
 pub struct Restorer(Box<Records>);
 
@@ -237,8 +234,7 @@ mod tests {
     use quorate_state::feature;
 
     use super::*;
-    use crate::fixture::Log;
-    use crate::fixture::create;
+    use crate::fixture::{TestMachine, create};
 
     #[test]
     fn genesis_has_the_default_database_and_revision_one() {
@@ -285,8 +281,8 @@ mod tests {
     }
 
     #[test]
-    fn log_time_is_the_running_maximum_of_the_stamps() {
-        let mut log = Log::new();
+    fn log_time_is_the_running_maximum_of_entry_timestamps() {
+        let mut node = TestMachine::new();
         for (stamp, want) in [
             (5, 5),
             (3, 5),
@@ -295,27 +291,27 @@ mod tests {
             (u64::MAX, u64::MAX),
             (1, u64::MAX),
         ] {
-            log.apply_at(stamp, None, &create("books"));
-            assert_eq!(log.machine.image().log_time(), LogTime(want));
+            node.apply_at(stamp, None, &create("books"));
+            assert_eq!(node.machine.image().log_time(), LogTime(want));
         }
     }
 
     #[test]
-    fn an_image_does_not_change_under_its_reader() {
-        let mut log = Log::new();
-        let before = log.machine.image();
+    fn an_image_is_not_affected_by_later_commands() {
+        let mut node = TestMachine::new();
+        let before = node.machine.image();
         let digest = before.digest();
-        assert!(log.apply(&create("books")).is_ok());
+        assert!(node.apply(&create("books")).is_ok());
         assert!(!before.has_collection("", "books"));
         assert_eq!(before.digest(), digest);
-        assert!(log.machine.image().has_collection("", "books"));
+        assert!(node.machine.image().has_collection("", "books"));
     }
 
     #[test]
     fn an_image_without_history_has_its_rows_and_none_of_the_changes() {
-        let mut log = Log::new();
-        assert!(log.apply(&create("books")).is_ok());
-        let image = log.machine.image().without_history();
+        let mut node = TestMachine::new();
+        assert!(node.apply(&create("books")).is_ok());
+        let image = node.machine.image().without_history();
         assert!(image.has_collection("", "books"));
         assert_eq!(image.counts().history_changes, 0);
         let next = image.revision().next();
@@ -325,11 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn later_feature_levels_keep_the_content_digest() {
-        let mut log = Log::new();
+    fn raising_the_feature_level_above_the_work_level_does_not_change_the_content_digest() {
+        let mut node = TestMachine::new();
         let mut contents = |level| {
-            assert!(log.apply(&Command::RaiseFeatureLevel { level }).is_ok());
-            let image = log.machine.image();
+            assert!(node.apply(&Command::RaiseFeatureLevel { level }).is_ok());
+            let image = node.machine.image();
             (image.feature_level(), image.content_digest())
         };
         let (work, last) = (contents(feature::WORK), contents(FEATURE_LEVEL_MAX));

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// One letter for each member `q-N`: Leader, Voter, Disconnected voter, Caught-up learner, learner that
-/// is Behind, or Unstarted learner.
+/// Builds the members `q-0`, `q-1`, ... from one letter each: L = leader, V = voter, D = disconnected voter,
+/// C = caught-up learner, B = learner that is behind, U = unstarted learner.
 fn members(letters: &str) -> Vec<Member> {
     let member = |(ordinal, letter): (usize, char)| Member {
         name: format!("q-{ordinal}"),
@@ -17,7 +17,8 @@ fn members(letters: &str) -> Vec<Member> {
     letters.chars().enumerate().map(member).collect()
 }
 
-/// One letter for each pod: Ready, Unready, Crashing, Stopped or Terminating. Lower case is outdated.
+/// Builds a StatefulSet from one letter per pod: R = ready, U = unready, C = crashing, S = stopped, T =
+/// terminating. A lower-case letter means that the pod has an outdated template.
 fn set(replicas: usize, letters: &str) -> StatefulSet {
     let mut set = StatefulSet::healthy(letters.len());
     for (pod, letter) in set.pods.iter_mut().zip(letters.chars()) {
@@ -33,6 +34,7 @@ fn set(replicas: usize, letters: &str) -> StatefulSet {
     set
 }
 
+/// Formats the planned step. A membership change is `+[promoted] -[removed]`. No members means no leader.
 fn next_step(set: &StatefulSet, members: &[Member]) -> String {
     let names =
         |members: &[Member]| Vec::from_iter(members.iter().map(|member| member.name.clone())).join(" ");
@@ -85,25 +87,25 @@ fn an_update_waits_for_min_ready_seconds() {
 }
 
 #[test]
-fn the_members_follow_the_size_and_nothing_else() {
+fn members_are_added_and_removed_only_to_match_the_replica_count() {
     let cases = [
-        ("growing", 5, "RRRUU", "LVV", "approve q-3 q-4"),
+        ("scale-up", 5, "RRRUU", "LVV", "approve q-3 q-4"),
         ("a new member has not started", 5, "RRRUU", "LVVCU", "wait"),
         ("a learner is behind", 5, "RRRUU", "LVVCB", "wait"),
         ("both learners caught up", 5, "RRRUU", "LVVCC", "+[q-3 q-4] -[]"),
-        ("shrinking", 3, "RRRRR", "VVVLV", "+[] -[q-3 q-4]"),
-        ("shrinking, but q-0 is down", 3, "URRRR", "DVVLV", "wait"),
-        ("growth is abandoned", 3, "RRR", "LVVCU", "+[] -[q-3 q-4]"),
-        ("after a recovery", 3, "RUU", "LCC", "+[q-1 q-2] -[]"),
+        ("scale-down", 3, "RRRRR", "VVVLV", "+[] -[q-3 q-4]"),
+        ("scale-down while q-0 is down", 3, "URRRR", "DVVLV", "wait"),
+        ("scale-up is reverted", 3, "RRR", "LVVCU", "+[] -[q-3 q-4]"),
+        ("one voter, two learners", 3, "RUU", "LCC", "+[q-1 q-2] -[]"),
         ("unreachable members stay", 5, "RRRSS", "LVVDD", "wait"),
         (
-            "five vote, and an update left three pods",
+            "five voters, but only three pods remain",
             3,
             "rrr",
             "LVVDD",
             "+[] -[q-3 q-4]",
         ),
-        ("five vote, two pods ready", 3, "urr", "DLVDD", "wait"),
+        ("five voters, two ready pods", 3, "urr", "DLVDD", "wait"),
         ("removed pods are not updated", 3, "rrrrs", "LVV", "wait"),
     ];
     for (case, replicas, pods, voters, want) in cases {
@@ -112,7 +114,7 @@ fn the_members_follow_the_size_and_nothing_else() {
 }
 
 #[test]
-fn members_of_other_names_and_replacements_are_left_to_the_leader() {
+fn a_learner_is_not_promoted_if_its_name_is_foreign_or_duplicates_a_voter() {
     let step_with_learner = |name: &str| {
         let mut members = members("LVVC");
         members[3].name = name.to_owned();

@@ -18,6 +18,7 @@ pub(crate) fn check_not_blocked(rows: &impl Rows, command: &KvCommand) -> Result
     ) {
         return Ok(());
     }
+    // The alarms are sorted by kind, so CORRUPT, which blocks more than NOSPACE, comes last.
     match alarm::active_alarms(rows).last().map(|alarm| alarm.kind) {
         Some(kind) if kind == KvAlarmKind::Corrupt || command.grows_store() => {
             Err(KvRejection::Alarm { kind })
@@ -26,8 +27,7 @@ pub(crate) fn check_not_blocked(rows: &impl Rows, command: &KvCommand) -> Result
     }
 }
 
-/// Raises or clears an alarm.
-pub(crate) fn set(txn: &mut Txn<'_>, alarm: KvAlarm, raise: bool) -> Result<KvReply, KvRejection> {
+pub(crate) fn raise_or_clear(txn: &mut Txn<'_>, alarm: KvAlarm, raise: bool) -> Result<KvReply, KvRejection> {
     let mut alarms = alarm::active_alarms(txn);
     let found = alarms.binary_search(&alarm);
     match (found, raise) {

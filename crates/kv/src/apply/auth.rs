@@ -99,7 +99,7 @@ fn enable(auth: &KvAuth, secret: &KvSecret) -> Result<Vec<AuthWrite>, KvAuthRule
     if !root.has_role(KV_ROOT) {
         return Err(KvAuthRule::RootRoleNotGranted);
     }
-    // Replicas propose only valid secrets.
+    // This is only a safeguard, because replicas propose only valid secrets.
     if !is_valid_secret(secret) {
         return Err(KvAuthRule::InvalidManagement);
     }
@@ -151,10 +151,8 @@ fn add_user(
         roles: Vec::new(),
         since: auth.revision() + 1,
     };
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::User(name.to_owned(), Some(added))],
-    ))
+    let write = AuthWrite::User(name.to_owned(), Some(added));
+    Ok(with_next_revision(auth, [write]))
 }
 
 fn delete_user(auth: &KvAuth, name: &str) -> Result<Vec<AuthWrite>, KvAuthRule> {
@@ -171,15 +169,13 @@ fn change_password(
     let mut changed = user(auth, name)?.clone();
     changed.password = password.cloned().filter(|_| !changed.no_password);
     changed.since = auth.revision() + 1;
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::User(name.to_owned(), Some(changed))],
-    ))
+    let write = AuthWrite::User(name.to_owned(), Some(changed));
+    Ok(with_next_revision(auth, [write]))
 }
 
 fn grant_role(auth: &KvAuth, name: &str, granted: &str) -> Result<Vec<AuthWrite>, KvAuthRule> {
     let mut changed = user(auth, name)?.clone();
-    // The root role needs no row, because it has every permission.
+    // The root role need not have been created, because it implicitly has every permission.
     if granted != KV_ROOT {
         role(auth, granted)?;
     }
@@ -193,19 +189,15 @@ fn grant_role(auth: &KvAuth, name: &str, granted: &str) -> Result<Vec<AuthWrite>
         return Err(KvAuthRule::Limit);
     }
     changed.roles.insert(index, granted.to_owned());
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::User(name.to_owned(), Some(changed))],
-    ))
+    let write = AuthWrite::User(name.to_owned(), Some(changed));
+    Ok(with_next_revision(auth, [write]))
 }
 
 fn revoke_role(auth: &KvAuth, name: &str, revoked: &str) -> Result<Vec<AuthWrite>, KvAuthRule> {
     protect_root(auth, &[name, revoked])?;
     let changed = without_role(user(auth, name)?, revoked).ok_or(KvAuthRule::RoleNotGranted)?;
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::User(name.to_owned(), Some(changed))],
-    ))
+    let write = AuthWrite::User(name.to_owned(), Some(changed));
+    Ok(with_next_revision(auth, [write]))
 }
 
 /// Returns a copy of `user` without `role`, or `None` if the user does not have it.
@@ -223,10 +215,8 @@ fn add_role(auth: &KvAuth, name: &str) -> Result<Vec<AuthWrite>, KvAuthRule> {
         return Err(KvAuthRule::RoleExists);
     }
     check_limits(name, auth.roles_len(), KV_ROLES_MAX)?;
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::Role(name.to_owned(), Some(Vec::new()))],
-    ))
+    let write = AuthWrite::Role(name.to_owned(), Some(Vec::new()));
+    Ok(with_next_revision(auth, [write]))
 }
 
 fn delete_role(auth: &KvAuth, name: &str) -> Result<Vec<AuthWrite>, KvAuthRule> {
@@ -269,10 +259,8 @@ fn grant_permission(
             permissions.insert(index, granted.clone());
         }
     }
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::Role(name.to_owned(), Some(permissions))],
-    ))
+    let write = AuthWrite::Role(name.to_owned(), Some(permissions));
+    Ok(with_next_revision(auth, [write]))
 }
 
 /// Whether the permission covers at least one key.
@@ -294,8 +282,6 @@ fn revoke_permission(
     if permissions.len() == existing.len() {
         return Err(KvAuthRule::PermissionNotGranted);
     }
-    Ok(with_next_revision(
-        auth,
-        [AuthWrite::Role(name.to_owned(), Some(permissions))],
-    ))
+    let write = AuthWrite::Role(name.to_owned(), Some(permissions));
+    Ok(with_next_revision(auth, [write]))
 }

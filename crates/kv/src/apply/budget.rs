@@ -1,7 +1,7 @@
 //! Limits the size of the key-value pairs (rows) in a transaction's result, because every replica builds that
 //! result and caches it for retries.
 //!
-//! The constants decide what is cached, so changing one needs a new feature level.
+//! The constants affect replicated state, so changing one needs a new feature level (cluster version).
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl Budget {
         }
     }
 
-    /// Charges `rows` to the budget, and returns whether they fit. Stops at the first row that does not.
+    /// Charges `rows` to the budget, and returns whether all fit. Stops at the first row that exceeds it.
     pub(crate) fn admits<'a>(&mut self, rows: impl IntoIterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> bool {
         if let Self::BytesLeft(left) = *self {
             let left = rows.into_iter().try_fold(left, |left, (key, row)| {

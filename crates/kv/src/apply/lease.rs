@@ -29,7 +29,6 @@ pub(crate) fn grant(store: &mut KvStore, lease: i64, ttl_s: u64) -> Result<KvRep
     })
 }
 
-/// Ends a lease, and deletes its keys.
 pub(crate) fn revoke(store: &mut KvStore, lease: i64) -> Result<KvReply, KvRejection> {
     if store.lease_table().get(lease).is_none() {
         return Err(KvRejection::LeaseNotFound { lease });
@@ -48,7 +47,7 @@ pub(crate) fn expire(store: &mut KvStore, grants: &[KvGrant]) -> Result<KvReply,
         let current = store.lease_table().get(expired.lease);
         if current.is_some_and(|lease| lease.grant == *expired) {
             store.end_lease(expired.lease);
-            store.close(); // Commit, so that each lease's deletions get their own revision.
+            store.commit(); // Each lease's deletions get their own revision.
             count += 1;
         }
     }

@@ -21,9 +21,8 @@ use crate::rejection::KvRejection;
 use crate::store::KvStore;
 
 impl KvStore {
-    /// Applies a command on behalf of `caller`. The cluster must be at the command's feature level. Returns
-    /// its reply and its changes to `metadata`, which holds the alarms and pending members. A rejection
-    /// changes nothing.
+    /// Applies a command as `caller`. Returns its reply and its changes to `metadata`, which holds the alarms
+    /// and pending members. A rejection changes nothing. The cluster must be at the command's feature level.
     pub fn apply(
         &mut self,
         metadata: &mut Metadata,
@@ -34,9 +33,9 @@ impl KvStore {
         // A change already made in place would become part of the next command's revision.
         assert!(
             result.is_ok() || self.has_no_pending_changes(),
-            "a command is rejected before its first change"
+            "a rejected command must not have changed the store"
         );
-        self.close(); // Commit the command's changes as one revision.
+        self.commit();
         result
     }
 }
@@ -59,7 +58,7 @@ fn execute(
         KvCommand::RevokeLease { lease } => lease::revoke(store, *lease),
         KvCommand::ExpireLeases { grants } => lease::expire(store, grants),
         KvCommand::Auth(change) => auth::change(store, change),
-        KvCommand::SetAlarm { alarm, active } => alarm::set(rows, *alarm, *active),
+        KvCommand::SetAlarm { alarm, active } => alarm::raise_or_clear(rows, *alarm, *active),
         KvCommand::AddPendingMember(new) => pending_member::add(rows, new),
         KvCommand::MovePendingMember { node, peer_address } => {
             Ok(pending_member::relocate(rows, *node, peer_address))

@@ -8,7 +8,7 @@ use crate::command::KvReply;
 use crate::pending_member::{self, NewMember, PENDING, PendingMember};
 use crate::rejection::KvRejection;
 
-/// The founding members have node ids up to this one, which do not come from the id counter.
+/// Node ids up to this value are reserved for the initial members, and never come from the id counter.
 pub(crate) const FOUNDER_ID_MAX: u64 = 5;
 
 /// Reserves a node id. If the same name and address are pending already, nothing changes.

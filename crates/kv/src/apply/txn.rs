@@ -15,7 +15,6 @@ use crate::txn::{
     KvTxn, KvTxnReply, KvTxnResult,
 };
 
-/// Applies a transaction from the log.
 pub(crate) fn run(store: &mut KvStore, feature_level: u32, command: &KvTxn) -> Result<KvReply, KvRejection> {
     let mut budget = Budget::at(feature_level);
     let path = choose_path(store, command);
@@ -39,8 +38,7 @@ pub fn read_txn(store: &KvStore, command: &KvTxn) -> Result<KvTxnReply, KvReject
     })
 }
 
-/// The chosen branches of a transaction and its nested ones. All compares are evaluated before the first
-/// write.
+/// The chosen branch of a transaction and of each nested one. All compares are evaluated before any write.
 struct Path<'c> {
     succeeded: bool,
     steps: Vec<Step<'c>>,
@@ -183,7 +181,6 @@ fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut Budget) -
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     fn bytes(text: &str) -> Bytes {
@@ -216,7 +213,7 @@ mod tests {
                 lease: 0,
             };
             store.put(bytes(key), written);
-            store.close();
+            store.commit();
         }
         let value = |text| Value(bytes(text));
         let cases: Vec<(&str, &str, KvRelation, KvOperand, bool)> = vec![

@@ -25,8 +25,7 @@ use row::{AuthSettings, KvAccess, KvPermission, KvSecret, KvUser, SECRET_BYTES};
 /// The name of the administrator, and of the role that has every permission.
 pub const KV_ROOT: &str = "root";
 
-/// The revision of the auth keyspace before its first write.
-const FIRST: Revision = Revision(1);
+const INITIAL_REVISION: Revision = Revision(1);
 
 /// The first byte of a key identifies its table.
 const SETTINGS: u8 = 1;
@@ -139,7 +138,7 @@ impl View {
 impl KvAuth {
     pub(crate) fn new() -> Self {
         Self {
-            rows: rows(FIRST, OrdMap::new()),
+            rows: rows(INITIAL_REVISION, OrdMap::new()),
             view: View::new(),
         }
     }
@@ -231,7 +230,6 @@ fn key(table: u8, name: &str) -> Bytes {
     Bytes::from(key)
 }
 
-/// Whether the secret has the required length.
 pub(crate) fn is_valid_secret(secret: &KvSecret) -> bool {
     secret.0.len() == SECRET_BYTES
 }
@@ -246,8 +244,8 @@ pub struct KvCaller {
 }
 
 impl KvAuth {
-    /// Returns the caller's user. Returns `None` if the credentials are out of date: since the login, the
-    /// user was deleted, its password was changed, or authentication was enabled again.
+    /// Returns the caller's user, or `None` if the credentials are out of date: since the login, the user was
+    /// deleted, its password was changed, or authentication was disabled and enabled again.
     pub fn current_user(&self, caller: &KvCaller) -> Option<&KvUser> {
         let user = self.user(&caller.user)?;
         (caller.revision >= user.since.max(self.settings().enabled_at)).then_some(user)
@@ -353,13 +351,13 @@ mod tests {
                 lease: 0,
             })
         };
-        let unknown_kind: &[u8] = &[0x12, 0x02, 0x08, 0x09];
+        let bad_password_kind: &[u8] = &[0x12, 0x02, 0x08, 0x09];
         let cases: [(&'static [u8], &'static [u8]); 5] = [
-            (b"", b""),
-            (b"\x09a", b""),
-            (b"\x01a", b""),
-            (b"\x02\xff", b""),
-            (b"\x02a", unknown_kind),
+            (b"", b""),         // empty key
+            (b"\x09a", b""),    // unknown table
+            (b"\x01a", b""),    // settings key with a name
+            (b"\x02\xff", b""), // user name is not UTF-8
+            (b"\x02a", bad_password_kind),
         ];
         for (key, value) in cases {
             let rows = OrdMap::unit(Bytes::from_static(key), row(value));

@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 
-/// The end of a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     /// The range ends before this key.
@@ -80,8 +79,7 @@ pub(crate) fn cover<'a>(
     let wanted = End::new(key, range_end);
     let mut at = key;
     loop {
-        // Advance to the furthest end of a range that contains `at`. Each step skips a range, so the loop
-        // ends.
+        // Advance to the furthest end of any range that contains `at`. Each step passes at least one range.
         let Some(reached) = sets
             .clone()
             .filter_map(|set| set.end_of_range_containing(at))
@@ -172,6 +170,6 @@ mod tests {
                 );
             }
         }
-        assert!(!covered(&[&each[0], &each[2]], "b", "g"), "there is a gap");
+        assert!(!covered(&[&each[0], &each[2]], "b", "g"), "[d, e) is not covered");
     }
 }

@@ -124,12 +124,11 @@ pub struct KvPermission {
     pub access: KvAccess,
     /// The first key.
     pub key: Bytes,
-    /// As in [`crate::KvRange`].
+    /// The end of the range, with the meaning of etcd's `range_end`.
     pub range_end: Bytes,
 }
 
 impl KvPermission {
-    /// Whether the permission is for exactly this range.
     pub(crate) fn is_for_range(&self, key: &[u8], range_end: &[u8]) -> bool {
         self.key[..] == *key && self.range_end[..] == *range_end
     }
@@ -155,6 +154,7 @@ pub(crate) struct AuthSettings {
     pub(crate) is_on: bool,
     pub(crate) revision: u64,
     pub(crate) secret: Option<KvSecret>,
+    /// The auth revision at which authentication was last enabled.
     pub(crate) enabled_at: u64,
 }
 

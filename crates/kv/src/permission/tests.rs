@@ -12,8 +12,8 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Authentication was enabled at auth revision 5, and `late` was added at 8. Lease 1 has the keys `b0` and
-/// `c0`, and lease 2 has `b1` and `z1`.
+/// Builds the store. Authentication was enabled at auth revision 5, and the user `late` was added at 8. Lease
+/// 1 has the keys `b0` and `c0`, and lease 2 has `b1` and `z1`.
 fn state() -> KvStore {
     let mut store = KvStore::default();
     let permission = |access, key, range_end| KvPermission {
@@ -45,7 +45,7 @@ fn state() -> KvStore {
         AuthWrite::Settings(settings),
         AuthWrite::User(named("root"), user_with(&["root"], 2)),
         AuthWrite::User(named("writer"), user_with(&["writes"], 2)),
-        AuthWrite::User(named("reader"), user_with(&["gone", "reads"], 2)),
+        AuthWrite::User(named("reader"), user_with(&["deleted", "reads"], 2)),
         AuthWrite::User(named("both"), user_with(&["reads", "writes"], 2)),
         AuthWrite::User(named("nobody"), user_with(&[], 2)),
         AuthWrite::User(named("late"), user_with(&["root"], 8)),
@@ -58,7 +58,7 @@ fn state() -> KvStore {
         }
         let value = bytes("v");
         store.put(bytes(key), RowWrite { value, lease });
-        store.close();
+        store.commit();
     }
     store
 }
@@ -162,7 +162,7 @@ fn transactions_need_permission_for_every_operation() {
             [false; 4],
         ),
         (
-            "delete too wide",
+            "delete beyond the writable range",
             txn_of(vec![delete("a", "\0", false)]),
             [false; 4],
         ),
@@ -218,7 +218,7 @@ fn transactions_need_permission_for_every_operation() {
 fn other_requests_need_their_permissions() {
     let state = state();
     let (k, x, end) = (bytes("k"), bytes("x"), bytes("\0"));
-    let (key, range_end) = (&k, &NO_END);
+    let (key, range_end) = (&k, &SINGLE_KEY);
     let read_k = KvRequirement::Read { key, range_end };
     let (key, range_end) = (&x, &end);
     let read_from_x = KvRequirement::Read { key, range_end };
@@ -237,7 +237,7 @@ fn other_requests_need_their_permissions() {
         (KvRequirement::User("reader"), [false, true, false, false]),
         (KvRequirement::User("root"), [false; 4]),
         (KvRequirement::Role("reads"), [false, true, true, false]),
-        (KvRequirement::Role("gone"), [false, true, false, false]),
+        (KvRequirement::Role("deleted"), [false, true, false, false]),
     ];
     for (need, want) in cases {
         for (user, want) in ["writer", "reader", "both", "nobody"].into_iter().zip(want) {

@@ -9,7 +9,7 @@ use crate::txn::{KvOp, KvRange, KvTxn};
 /// An upper bound on the size of a result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KvCost {
-    /// The number of rows collected. A sorted range collects more than its limit.
+    /// The number of key-value pairs collected. A sorted range collects more than its limit.
     pub rows: usize,
     /// The size of the keys and values, in bytes.
     pub bytes: usize,
@@ -37,8 +37,7 @@ impl KvStore {
     pub fn visit_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
         let is_past = range.revision != 0 && range.revision < self.revision().0;
         if is_past && !range.range_end.is_empty() {
-            // A read at an old revision also visits keys that were deleted, or created later. So count
-            // versions, an upper bound.
+            // Count versions as an upper bound: a historical read also visits deleted and later-created keys.
             let covered = bounds(&range.key, &range.range_end).into_iter();
             let versions = covered.flat_map(|covered| self.versions.between(covered));
             return keys_left.checked_sub(versions.take(keys_left.saturating_add(1)).count());

@@ -1,9 +1,8 @@
 //! Hashes the etcd keys at a revision, in bounded steps.
 //!
-//! The hash depends only on the revision and its rows, so replicas agree regardless of what each has
-//! compacted or written since. It is computed from the rows and not from their running digest, so it detects
-//! a corrupted row. Each step is short, whatever the number and size of the versions, so that the caller can
-//! yield between steps.
+//! The hash depends only on the revision and its key-value pairs (rows), so replicas agree regardless of what
+//! each has compacted or written since. It is recomputed from the rows, so it detects a corrupted row. Each
+//! step is short, so that the caller can yield between steps.
 //!
 //! The result differs from etcd's hash, which depends on etcd's storage layout.
 
@@ -129,12 +128,12 @@ mod tests {
     fn put(store: &mut KvStore, key: &str, value: &str, lease: i64) {
         let value = Bytes::copy_from_slice(value.as_bytes());
         store.put(Bytes::copy_from_slice(key.as_bytes()), RowWrite { value, lease });
-        store.close();
+        store.commit();
     }
 
     fn delete(store: &mut KvStore, key: &'static str) {
         store.delete(Bytes::from(key));
-        store.close();
+        store.commit();
     }
 
     /// A store with writes at revisions 2 to 7.
@@ -159,7 +158,7 @@ mod tests {
     }
 
     fn hash_at(store: &KvStore, revision: u64) -> u32 {
-        finish(store.hash(revision).expect("a revision that is kept"))
+        finish(store.hash(revision).expect("a readable revision"))
     }
 
     #[test]
@@ -173,11 +172,11 @@ mod tests {
         assert_eq!(different.len(), hashes.len(), "{hashes:?}");
         for compacted in 1..=7 {
             let mut store = sample_store();
-            store.compact(compacted).expect("a revision that is kept");
+            store.compact(compacted).expect("a readable revision");
             put(&mut store, "d", "1", 0);
             delete(&mut store, "a");
             for revision in compacted..=7 {
-                let want = hashes[usize::try_from(revision).expect("small") - 1];
+                let want = hashes[usize::try_from(revision).expect("fits usize") - 1];
                 assert_eq!(
                     hash_at(&store, revision),
                     want,
@@ -237,10 +236,10 @@ mod tests {
         for number in 0..8 {
             put(&mut large, &format!("k{number}"), &"v".repeat(STEP_BYTES / 2), 0);
         }
-        for (case, store, least) in [("versions", many, 3), ("bytes", large, 4)] {
+        for (case, store, min_steps) in [("versions", many, 3), ("bytes", large, 4)] {
             let mut hash = store.hash(0).expect("a readable revision");
             let steps = std::iter::from_fn(|| hash.step().is_none().then_some(())).count();
-            assert!((least..least + 3).contains(&steps), "{case}: {steps}");
+            assert!((min_steps..min_steps + 3).contains(&steps), "{case}: {steps}");
         }
     }
 

@@ -39,8 +39,7 @@ impl KvStore {
         current.into_iter().flatten().chain(past.into_iter().flatten())
     }
 
-    /// Evaluates a range as a transaction saw it: at revision `base`, overlaid with the keys that it had
-    /// `written`.
+    /// Evaluates a range as a transaction saw it: at revision `base`, plus its own writes (`written`).
     pub(crate) fn range_within_txn(
         &self,
         range: &KvRange,
@@ -75,14 +74,14 @@ fn limit(range: &KvRange) -> usize {
 
 /// The maximum number of matching rows to collect, in key order, before sorting and applying the limit.
 pub(crate) fn fetched_max(range: &KvRange) -> usize {
-    let is_bounded = range.min_mod_revision != 0
+    let has_filters = range.min_mod_revision != 0
         || range.max_mod_revision != 0
         || range.min_create_revision != 0
         || range.max_create_revision != 0;
     let is_in_key_order = range.target == KvTarget::Key && range.order != KvOrder::Descend;
     // etcd fetches one row more than the limit unless the request has a sort order or revision filters. So a
     // sort target without an order sorts only the first rows by key.
-    if is_in_key_order || (range.order == KvOrder::None && !is_bounded) {
+    if is_in_key_order || (range.order == KvOrder::None && !has_filters) {
         limit(range).saturating_add(1)
     } else {
         usize::MAX
@@ -161,7 +160,7 @@ mod tests {
                 lease: 0,
             };
             store.put(Bytes::from(key), written);
-            store.close();
+            store.commit();
         }
         store
     }
@@ -178,6 +177,7 @@ mod tests {
             target,
             ..all()
         };
+        // The expected text is "KEYS of COUNT", with ", more" if the response sets `more`.
         let cases: Vec<(&str, KvRange, &str)> = vec![
             ("all keys", all(), "a b c of 3"),
             ("a limit", KvRange { limit: 2, ..all() }, "a b of 3, more"),
@@ -198,7 +198,7 @@ mod tests {
             ("descending", by(KvOrder::Descend, KvTarget::Key), "c b a of 3"),
             ("by creation", by(KvOrder::None, KvTarget::Create), "a b c of 3"),
             (
-                "by modification",
+                "by mod revision",
                 by(KvOrder::Ascend, KvTarget::Mod),
                 "c b a of 3",
             ),
@@ -266,7 +266,7 @@ mod tests {
         ];
         let store = sample_store();
         for (case, range, want) in cases {
-            let result = store.range(&range).expect("a revision that is kept");
+            let result = store.range(&range).expect("a readable revision");
             let keys: Vec<_> = result
                 .rows
                 .iter()

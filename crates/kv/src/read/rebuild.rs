@@ -1,11 +1,10 @@
 //! Rebuilds, from the history, the key-value pairs (rows) left out of a transaction's cached result.
 //!
-//! The transaction's change set lists its writes in operation order: one for each put, and one for each
-//! deleted key. A range saw the revision before the transaction, overlaid with the transaction's earlier
-//! writes.
+//! The transaction's change set lists its writes in order: one per put, and one per deleted key. Each range
+//! saw the revision before the transaction, overlaid with the transaction's earlier writes.
 //!
-//! A client that reuses a request id can pair a cached result with another transaction. So each change must
-//! belong to its operation, or the client could read a key that it may only write.
+//! A client that reuses a request id can pair a cached result with a different transaction. So each change is
+//! checked against its operation's range; otherwise the client could read a key that it may only write.
 
 use std::sync::Arc;
 
@@ -90,8 +89,7 @@ impl<'a> Replay<'a> {
         Some(())
     }
 
-    /// Replays the next `count` changes, so that later ranges see them. Returns `None` unless all are in the
-    /// operation's range.
+    /// Replays the next `count` changes for later ranges to see. `None` if one is outside the given range.
     fn write(&mut self, count: usize, key: &[u8], range_end: &[u8]) -> Option<&'a [Change]> {
         let changes = self.changes.split_off(..count)?;
         let is_in_range = |changed: &[u8]| match range_end {

@@ -1,9 +1,8 @@
 //! Compacts the etcd store. A compaction takes effect at once, and its memory is freed later, in steps.
 //!
-//! Until then, the compacted change sets stay in the history, below its floor (the oldest revision that it
-//! serves), and their versions stay in the version index, where newer versions hide them. Responses,
-//! snapshots, the digest and the quota do not depend on how much has been freed, because the counts that they
-//! use are differences of running totals.
+//! Until then, the compacted change sets (one per revision) stay in the history, below its floor (the oldest
+//! revision that it serves), and their versions stay in the version index. Responses, snapshots, the digest
+//! and the quota do not depend on how much has been freed, because they use differences of running totals.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ use quorate_types::Revision;
 
 use super::versions::version_memory_bytes;
 
-/// The number of changes between two checkpoints of the totals. It bounds the changes that a compaction sums.
+/// The running totals are saved after this many changes, so a compaction need only sum the changes since.
 const CHECKPOINT_CHANGES: usize = 1_024;
 
 /// Sums over all change sets up to some revision.
@@ -45,7 +44,7 @@ impl Totals {
     }
 }
 
-/// The version that a change replaced. A row that the same transaction wrote is not a version.
+/// Returns the version that a change replaced, unless the same transaction wrote it.
 pub(crate) fn superseded(change: &Change, revision: Revision) -> Option<&Row> {
     let before = change.before.as_deref();
     before.filter(|before| before.mod_revision < revision)
@@ -74,7 +73,7 @@ impl Compaction {
         }
     }
 
-    /// Returns the sums over the sets from the floor of `history` up to and including `revision`.
+    /// Advances the compacted totals to `revision`, inclusive, and returns how much they grew.
     pub(crate) fn advance(&mut self, history: &History, revision: Revision) -> Totals {
         let before = self.compacted;
         let mut next = history.floor();

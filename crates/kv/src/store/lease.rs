@@ -1,9 +1,9 @@
 //! The table of etcd leases, and the index from each lease to its keys.
 //!
 //! A [`KvGrant`] distinguishes two grants of the same lease id, so that an expiry in flight for the old grant
-//! cannot end the new one. The leader tracks the remaining time in memory, as it does for the coordinator's
-//! sessions. These leases have their own table because clients choose their ids, while the state
-//! machine allocates session ids.
+//! cannot end the new one. The leader tracks the remaining time in memory. The table is separate from the
+//! coordinator API's sessions, because clients choose lease ids, while the state machine allocates session
+//! ids.
 
 use std::sync::Arc;
 
@@ -14,8 +14,7 @@ use quorate_format::v1;
 use quorate_state::{Change, History, Keyspace, KeyspaceTag, Row, SharedRows, stored_struct};
 use quorate_types::Revision;
 
-/// The revision of the lease table before the first grant.
-const FIRST: Revision = Revision(1);
+const INITIAL_REVISION: Revision = Revision(1);
 
 /// An etcd lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +96,7 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn new() -> Self {
-        Self::from_parts(FIRST, SharedRows::new(), &SharedRows::new())
+        Self::from_parts(INITIAL_REVISION, SharedRows::new(), &SharedRows::new())
     }
 
     /// Restores from a snapshot, and rebuilds the index from `keys`.
@@ -171,8 +170,7 @@ impl Leases {
         }
     }
 
-    /// Whether the index matches `keys`, every attached lease exists, and the table decodes and matches its
-    /// digest.
+    /// Whether the index matches `keys`, all attached leases exist, and the rows decode and match the digest.
     pub(crate) fn is_consistent(&self, keys: &SharedRows) -> bool {
         let rows = self.rows();
         let rebuilt = Self::from_parts(rows.revision(), SharedRows::new(), keys);

@@ -1,4 +1,5 @@
-//! The etcd store: keys with their versions since the last compaction, leases, users and roles.
+//! The etcd store: keys with their versions since the last compaction, leases, users and roles. A row is a
+//! key's value with its metadata, and a change set is the list of writes of one revision.
 //!
 //! A read at any revision that is not compacted returns what it would have returned at the time. A read in a
 //! transaction sees that transaction's earlier writes. As in etcd, an empty store is at revision 1, and each
@@ -7,8 +8,7 @@
 //!
 //! The `apply` module validates and executes commands. The leader keeps the lease timers.
 //!
-//! Old versions are kept in a separate index and not in the rows, so that a write does not get slower when
-//! its key has a million versions.
+//! Old versions are in a separate index, so that a write is not slower if its key has a million versions.
 
 pub(crate) mod compaction;
 pub(crate) mod lease;
@@ -34,7 +34,7 @@ use tail::Tail;
 use versions::{Versions, key_memory_bytes};
 
 /// The revision of an empty store.
-const FIRST: Revision = Revision(1);
+const INITIAL: Revision = Revision(1);
 
 /// The state behind the etcd API. Cloning is O(1).
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ pub struct KvStore {
 impl Default for KvStore {
     fn default() -> Self {
         Self {
-            rows: Keyspace::new(KeyspaceTag::Kv, FIRST, FIRST),
+            rows: Keyspace::new(KeyspaceTag::Kv, INITIAL, INITIAL),
             versions: Versions::default(),
             key_bytes: 0,
             changes: Vec::new(),
@@ -224,7 +224,7 @@ impl KvStore {
     }
 
     /// Commits the transaction in progress. Returns `None` if it changed nothing.
-    pub(crate) fn close(&mut self) -> Option<Arc<ChangeSet>> {
+    pub(crate) fn commit(&mut self) -> Option<Arc<ChangeSet>> {
         let changes = std::mem::take(&mut self.changes);
         let set = self.rows.close(changes)?;
         self.compaction.record(&set);
@@ -290,13 +290,12 @@ impl KvStore {
     }
 
     #[cfg(test)]
-    fn versions(&self) -> usize {
+    fn version_count(&self) -> usize {
         self.versions.by_key().len()
     }
 }
 
-/// The bounds of a range, as [`crate::KvRange::range_end`] defines them. `None` means that the range is
-/// empty.
+/// Converts etcd's `key` and `range_end` to bounds. Returns `None` if the range is empty.
 pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<(Bound<&'a [u8]>, Bound<&'a [u8]>)> {
     match range_end {
         [] => Some((Bound::Included(key), Bound::Included(key))),
@@ -307,8 +306,7 @@ pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<(Bound<&'
 }
 
 impl KvStore {
-    /// Makes `revision` the oldest that can be read, and releases the quota of what was overwritten or
-    /// deleted up to it.
+    /// Makes `revision` the oldest readable one, and releases the quota of the versions that this discards.
     pub(crate) fn compact(&mut self, revision: u64) -> Result<(), KvRejection> {
         if revision <= self.compacted().0 {
             let floor = self.compacted().0;

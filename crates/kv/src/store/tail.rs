@@ -1,4 +1,4 @@
-//! The tail: the most recently compacted change sets, kept for watchers that had not read them yet.
+//! The tail: the most recently compacted change sets (one per revision), kept for slow watchers.
 //!
 //! The tail has no gaps from its first revision up to the compacted one, and is bounded in sets and bytes. It
 //! is not part of the digest, and no command sees it. A snapshot keeps only its last set, because a watch may
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn few_large_sets_are_bounded_too() {
+    fn the_byte_limit_evicts_large_sets() {
         let mut tail = Tail::default();
         tail.extend(sets(2..12, BYTES_MAX / 4).iter());
         assert_eq!(revisions_in(&tail), [8, 9, 10, 11]);

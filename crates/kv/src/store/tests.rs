@@ -1,4 +1,4 @@
-//! Tests of reads at old revisions, compaction and restoring. `KvStore::close` commits a revision.
+//! Tests of reads at old revisions, compaction and restoring.
 
 use super::*;
 use crate::read::cost::KvCost;
@@ -10,14 +10,15 @@ fn put(store: &mut KvStore, key: &'static str, value: &'static str) {
         lease: 0,
     };
     store.put(Bytes::from(key), written);
-    store.close();
+    store.commit();
 }
 
 fn delete(store: &mut KvStore, key: &'static str) {
     store.delete(Bytes::from(key));
-    store.close();
+    store.commit();
 }
 
+/// Formats all keys at `revision` as `key=value@version`.
 fn read_at(store: &KvStore, revision: u64) -> String {
     let range = KvRange {
         key: Bytes::from_static(b"\0"),
@@ -102,13 +103,13 @@ fn compaction_keeps_its_revision_and_newer_ones() {
     let mut store = sample_store();
     assert!(store.compact(7).is_ok());
     store.free_compacted(usize::MAX);
-    assert_eq!(store.versions(), 2);
+    assert_eq!(store.version_count(), 2);
     delete(&mut store, "a");
     delete(&mut store, "b");
     assert!(store.compact(9).is_ok());
     store.free_compacted(usize::MAX);
     assert_eq!(
-        (store.versions(), store.bytes(), read_at(&store, 9)),
+        (store.version_count(), store.bytes(), read_at(&store, 9)),
         (0, 0, String::new())
     );
 }
@@ -123,14 +124,14 @@ fn a_key_may_change_twice_in_one_revision() {
     // Revision 8: deleted and put again; 9: put and deleted.
     store.delete(Bytes::from("a"));
     store.put(Bytes::from("a"), written("4"));
-    store.close();
+    store.commit();
     store.put(Bytes::from("b"), written("5"));
     store.delete(Bytes::from("b"));
-    store.close();
+    store.commit();
     // 10: put twice.
     store.put(Bytes::from("c"), written("6"));
     store.put(Bytes::from("c"), written("7"));
-    store.close();
+    store.commit();
     let want = [
         (7, "a=3@1 b=2@2"),
         (8, "a=4@1 b=2@2"),
@@ -154,7 +155,7 @@ fn a_key_may_change_twice_in_one_revision() {
     }
     assert!(store.compact(10).is_ok());
     store.free_compacted(usize::MAX);
-    assert_eq!(store.versions(), 2);
+    assert_eq!(store.version_count(), 2);
 }
 
 /// A copy of the store, as a snapshot would restore it.
@@ -195,12 +196,16 @@ fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
             let value = Bytes::from(vec![b'v'; (number % 5) as usize]);
             store.write(key, (number % 3 != 1).then_some(RowWrite { value, lease: 0 }));
         }
-        store.close();
+        store.commit();
     }
     for revision in [3, 96, 97, 98, 350, 351, 599] {
-        let (versions, want) = (store.versions(), read_at(&store, revision));
+        let (versions, want) = (store.version_count(), read_at(&store, revision));
         assert!(store.compact(revision).is_ok());
-        assert_eq!(store.versions(), versions, "the compaction itself frees nothing");
+        assert_eq!(
+            store.version_count(),
+            versions,
+            "the compaction itself frees nothing"
+        );
         let counts = |store: &KvStore| {
             (
                 store.bytes(),
@@ -210,9 +215,9 @@ fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
         };
         assert_eq!(counts(&store), counts(&restored(&store)), "at {revision}");
         for _ in 0..3 {
-            let before = store.versions();
+            let before = store.version_count();
             store.free_compacted(100);
-            assert!(before - store.versions() <= 200);
+            assert!(before - store.version_count() <= 200);
             assert_eq!(read_at(&store, revision), want, "at {revision}");
         }
     }
@@ -313,7 +318,7 @@ fn recently_compacted_changes_can_still_be_watched() {
 fn a_transaction_that_changes_nothing_makes_no_revision() {
     let mut store = KvStore::default();
     assert!(store.delete(Bytes::from_static(b"a")).is_none());
-    assert!(store.close().is_none());
+    assert!(store.commit().is_none());
     assert_eq!((store.revision(), store.compacted()), (Revision(1), Revision(0)));
 }
 

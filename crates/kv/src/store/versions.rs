@@ -15,8 +15,7 @@ use quorate_types::Revision;
 /// The memory of a version, not counting its value: its entries in the rows, the index and the history, and
 /// their allocations. Measured with mimalloc and a million versions of a thousand keys.
 const OVERHEAD_BYTES: u64 = 394;
-/// The memory of a key, not counting its bytes or its versions. Measured with a million keys of one version
-/// each.
+/// The memory of a key without its bytes or versions. Measured with a million keys of one version each.
 const KEY_OVERHEAD_BYTES: u64 = 130;
 
 /// Identifies a version by its key and the revision that wrote it.
@@ -26,8 +25,7 @@ pub(crate) struct Version {
     pub(crate) revision: u64,
 }
 
-/// Orders by key, then by revision. Versions of one key usually share its buffer, which saves comparing the
-/// bytes.
+/// Orders by key, then revision. Versions of a key usually share one buffer, so compare pointers first.
 impl Ord for Version {
     fn cmp(&self, other: &Self) -> Ordering {
         let is_same = self.key.as_ptr() == other.key.as_ptr() && self.key.len() == other.key.len();
@@ -156,8 +154,7 @@ fn is_before(key: &[u8], end: Bound<&[u8]>) -> bool {
     }
 }
 
-/// The memory size of a version. The store counts a live key once, so only a deletion includes the size of
-/// its key.
+/// The memory size of a version. Only a deletion includes its key, as live keys are counted separately.
 pub(crate) fn version_memory_bytes(key_bytes: usize, row: Option<&Row>) -> u64 {
     let rest = row.map_or_else(|| key_memory_bytes(key_bytes), |row| row.value.len() as u64);
     OVERHEAD_BYTES + rest

@@ -1,4 +1,4 @@
-//! The stored form of changes to users and roles.
+//! Converts changes to users and roles to and from their stored protobuf form; `<=>` pairs the two forms.
 
 use quorate_format::v1;
 use quorate_format::v1::kv_auth_change::Change as StoredChange;

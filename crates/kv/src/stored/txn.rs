@@ -1,4 +1,4 @@
-//! The stored form of transactions and their results, for log entries and the result cache.
+//! Converts transactions and their results to and from protobuf, for log entries and the result cache.
 //!
 //! Decoding returns `None` for an invalid message, or one that a newer release wrote.
 

@@ -16,8 +16,7 @@ use crate::rejection::Rejection;
 use crate::reply::{Outcome, Reply};
 
 impl Image {
-    /// Reads a range, at the current revision or an older one. It is rejected if the revision is compacted or
-    /// in the future.
+    /// Reads a range. Rejects a revision that is compacted or in the future.
     pub fn kv_range(&self, range: &KvRange) -> Result<KvRangeResult, Rejection> {
         Ok(self.state.kv.range(range)?)
     }
@@ -48,9 +47,8 @@ impl Image {
         self.state.kv.txn_cost(txn, 0)
     }
 
-    /// Like [`Self::kv_range_cost`], for [`Self::complete`] on a transaction that was applied at `revision`.
-    /// This is an estimate, because each operation saw a state between those before and after the
-    /// transaction.
+    /// Estimates the size of the rows that [`Self::complete`] restores for a transaction applied at
+    /// `revision`, as the larger of its costs before and after that revision.
     pub fn kv_applied_txn_cost(&self, txn: &KvTxn, revision: Revision) -> KvCost {
         let at = |revision| self.state.kv.txn_cost(txn, revision);
         at(revision.0.saturating_sub(1)).max(at(revision.0))
@@ -72,8 +70,7 @@ impl Image {
         }
     }
 
-    /// Starts hashing the keys at `revision`; 0 means the current revision. It is rejected if the revision is
-    /// compacted or in the future.
+    /// Starts hashing the keys at `revision` (0 means current). Rejects a compacted or future revision.
     pub fn kv_hash(&self, revision: u64) -> Result<KvHash, Rejection> {
         Ok(self.state.kv.hash(revision)?)
     }
@@ -119,7 +116,7 @@ impl Image {
     }
 
     /// Checks that the caller, who may be anonymous, has a permission. Every request is allowed while
-    /// authentication is disabled. Returns the rule that denies it.
+    /// authentication is disabled. The error is the reason for the denial.
     pub fn kv_permits(
         &self,
         caller: Option<&KvCaller>,

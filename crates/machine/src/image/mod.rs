@@ -1,4 +1,4 @@
-//! Images: immutable copies of the state for readers.
+//! Defines [`Image`], an immutable, read-only view of the replicated state.
 //!
 //! Any number of threads can read an image without locks. A lookup costs O(log n), and a page of a listing
 //! costs in proportion to its rows. The code that hands out an image must ensure that it is recent enough for
@@ -26,8 +26,7 @@ use crate::{audit, digest};
 /// An immutable copy of the state, which dereferences to the coordinator's part. Cloning is O(1).
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// The state is behind a pointer, because every read clones an image, and an inline state would enlarge
-    /// every future that holds an image.
+    /// An `Arc` keeps images small: every read clones one, and many futures hold one.
     pub(crate) state: Arc<State>,
 }
 
@@ -134,9 +133,8 @@ impl Image {
         decode_outcome(self.state.clients.get(client)?.results.get(&sequence)?)
     }
 
-    /// The clients that the leader should evict: those idle for too long in log time, and the least recently
-    /// used above the limit. Returns no more than one command may evict. Scans all clients, so do not call it
-    /// for every entry.
+    /// The clients that the leader should evict, at most one command's worth: idle ones, and the least
+    /// recently used above the limit. Scans all clients, so do not call it for every entry.
     pub fn clients_to_evict(&self) -> Vec<IdleClient> {
         self.state.clients.to_evict(self.state.metadata().log_time)
     }

@@ -6,12 +6,12 @@ use quorate_state::feature;
 use quorate_types::limits::KV_ALARMS_MAX;
 
 use crate::command::Command;
-use crate::fixture::{Log, create};
+use crate::fixture::{TestMachine, create};
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
-fn log() -> Log {
-    let mut log = Log::new();
+fn log() -> TestMachine {
+    let mut log = TestMachine::new();
     let level = feature::ETCD_OPERATIONS;
     assert!(log.apply(&Command::RaiseFeatureLevel { level }).is_ok());
     log
@@ -23,7 +23,7 @@ fn set(kind: KvAlarmKind, member: u64, active: bool) -> Command {
 }
 
 /// The names of the commands that an alarm blocks.
-fn blocked(log: &mut Log) -> Vec<&'static str> {
+fn blocked(log: &mut TestMachine) -> Vec<&'static str> {
     let txn = |op| {
         Command::from(KvTxn {
             success: vec![op],
@@ -84,7 +84,7 @@ fn alarms_block_writes_until_the_last_one_is_cleared() {
 #[test]
 fn alarms_are_bounded_and_need_their_feature_level() {
     let command = set(NoSpace, u64::MAX, true);
-    let mut old = Log::new();
+    let mut old = TestMachine::new();
     let too_low = Rejection::FeatureLevel { needs: 9, has: 1 };
     assert_eq!(old.machine.image().supports(&command), Err(too_low.clone()));
     assert_eq!(old.apply(&command), Err(too_low));

@@ -9,7 +9,7 @@ use quorate_types::Revision;
 use quorate_types::limits::{KV_AUTH_NAME_BYTES_MAX, KV_PERMISSION_BYTES_PER_ROLE_MAX};
 
 use crate::command::Command;
-use crate::fixture::{Log, create};
+use crate::fixture::{TestMachine, create};
 use crate::image::Image;
 use crate::rejection::Rejection;
 use crate::reply::Outcome;
@@ -106,19 +106,19 @@ fn as_user(user: &str, revision: u64, command: Command) -> Command {
     Command::AsUser(KvCaller { user, revision }, Box::new(command))
 }
 
-fn log() -> Log {
-    let mut log = Log::new();
+fn log() -> TestMachine {
+    let mut log = TestMachine::new();
     assert!(log.apply(&Command::RaiseFeatureLevel { level: 4 }).is_ok());
     log
 }
 
 /// Applies a change, and returns its outcome and the auth revision after it.
-fn apply_change(log: &mut Log, change: KvAuthChange) -> (Outcome, u64) {
+fn apply_change(log: &mut TestMachine, change: KvAuthChange) -> (Outcome, u64) {
     let outcome = log.apply(&Command::from(change));
     (outcome, log.machine.image().kv_auth().revision())
 }
 
-fn image(log: &Log) -> Image {
+fn image(log: &TestMachine) -> Image {
     log.machine.image()
 }
 
@@ -201,7 +201,7 @@ fn changes_are_validated_and_increment_the_auth_revision() {
 }
 
 /// A log with authentication enabled at auth revision 7, and a user `ann` that may write the key `k`.
-fn enabled() -> Log {
+fn enabled() -> TestMachine {
     let mut log = log();
     for change in [
         new_user("root"),
@@ -305,7 +305,7 @@ fn root_is_protected_while_auth_is_enabled() {
         log.apply(&root(enable_auth(2))).is_ok(),
         "enabling again is a no-op"
     );
-    let secret = |log: &Log| image(log).kv_auth().secret().cloned();
+    let secret = |log: &TestMachine| image(log).kv_auth().secret().cloned();
     assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![1; 32]))));
     assert!(log.apply(&root(KvAuthChange::Disable)).is_ok());
     assert!(log.apply(&put("k")).is_ok(), "permissions are no longer checked");
@@ -346,7 +346,7 @@ fn permissions_are_checked_when_a_command_is_applied() {
 
 #[test]
 fn auth_commands_are_rejected_below_their_feature_level() {
-    let mut log = Log::new();
+    let mut log = TestMachine::new();
     assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
     let rejection = Rejection::FeatureLevel { needs: 4, has: 3 };
     assert_eq!(log.apply(&Command::from(new_user("a"))), Err(rejection.clone()));

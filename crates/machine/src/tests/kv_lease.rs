@@ -7,12 +7,12 @@ use quorate_types::Revision;
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 
 use crate::command::Command;
-use crate::fixture::Log;
+use crate::fixture::TestMachine;
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
-fn log() -> Log {
-    let mut log = Log::new();
+fn log() -> TestMachine {
+    let mut log = TestMachine::new();
     assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
     log
 }
@@ -36,14 +36,14 @@ fn put(key: &'static str, lease: i64) -> Command {
     })])
 }
 
-fn keys(log: &Log, lease: i64) -> Vec<String> {
+fn keys(log: &TestMachine, lease: i64) -> Vec<String> {
     let image = log.machine.image();
     let keys = image.kv_lease_keys(lease);
     keys.map(|key| String::from_utf8_lossy(key).into_owned())
         .collect()
 }
 
-fn revision(log: &Log) -> u64 {
+fn revision(log: &TestMachine) -> u64 {
     assert!(log.machine.image().audit().is_ok());
     log.machine.image().kv_revision().0
 }
@@ -121,7 +121,7 @@ fn a_key_has_the_lease_of_its_last_write() {
 #[test]
 fn expiry_ends_only_the_grant_that_it_names() {
     let mut log = log();
-    let granted = |log: &Log, lease| log.machine.image().kv_lease(lease).map(|lease| lease.grant);
+    let granted = |log: &TestMachine, lease| log.machine.image().kv_lease(lease).map(|lease| lease.grant);
     for lease in [1, 2, 3] {
         assert!(log.apply(&grant(lease)).is_ok());
     }
@@ -184,7 +184,7 @@ fn invalid_grants_are_rejected_and_change_nothing() {
     for lease in [i64::MIN, i64::MAX, -1] {
         assert!(log.apply(&grant(lease)).is_ok(), "any non-zero id is valid");
     }
-    let mut old_level = Log::new();
+    let mut old_level = TestMachine::new();
     assert!(old_level.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
     assert_eq!(
         old_level.apply(&grant(7)),

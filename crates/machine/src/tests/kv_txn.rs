@@ -8,7 +8,7 @@ use quorate_kv::{
 };
 
 use crate::command::Command;
-use crate::fixture::Log;
+use crate::fixture::TestMachine;
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
@@ -56,8 +56,8 @@ fn txn_of(ops: Vec<KvOp>) -> KvTxn {
     }
 }
 
-fn log() -> Log {
-    let mut log = Log::new();
+fn log() -> TestMachine {
+    let mut log = TestMachine::new();
     assert!(log.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
     log
 }
@@ -93,7 +93,7 @@ fn format_result(result: &KvTxnResult) -> String {
     )
 }
 
-fn apply_and_format(log: &mut Log, txn: KvTxn) -> String {
+fn apply_and_format(log: &mut TestMachine, txn: KvTxn) -> String {
     match log.apply(&Command::from(txn)) {
         Ok(Reply::Kv(KvReply::Txn(reply))) => format!("{}: {}", reply.revision, format_result(&reply.result)),
         other => format!("{other:?}"),
@@ -224,7 +224,7 @@ fn rejected_transaction_writes_nothing() {
 
 #[test]
 fn transactions_are_rejected_below_their_feature_level() {
-    let mut log = Log::new();
+    let mut log = TestMachine::new();
     let outcome = log.apply(&Command::from(txn_of(vec![put("a", "1")])));
     assert_eq!(outcome, Err(Rejection::FeatureLevel { needs: 2, has: 1 }));
 }

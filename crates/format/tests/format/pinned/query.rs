@@ -23,7 +23,7 @@ fn query_records() {
     );
     pin(
         &ArrivalRow {
-            together: vec![300, 301], // New segments that jointly replace the `replaced` segments.
+            together: vec![300, 301], // Segments to load, which jointly replace the `replaced` segments.
             replaced: vec![7],
         },
         "010a04ac02ad02120107",

@@ -1,4 +1,4 @@
-//! Pins the exact stored bytes of role elections, in which candidates compete to hold a named role.
+//! Pins the stored bytes of elections, in which external services (candidates) compete for a named role.
 
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
@@ -17,7 +17,7 @@ fn commands_and_their_result() {
         preempt_after_ms: Some(0),
         eligible: true,
         sequence: 8,
-        released: 9,
+        released: 9, // The fencing token that the candidate has given up.
         resign: true,
         cluster: "c".into(),
         uptime_ms: 12,
@@ -47,7 +47,7 @@ fn commands_and_their_result() {
     );
     let status = RoleStatus {
         token: 7,
-        holds: true,
+        holds: true, // The sender of the heartbeat holds the role.
         stop_requested: true,
         revoked: true,
     };

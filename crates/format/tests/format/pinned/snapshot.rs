@@ -93,7 +93,7 @@ fn snapshot_records() {
     );
     pin(
         Record::Retired(SnapshotRetired {
-            clients: vec![client()],
+            clients: vec![client()], // Recently evicted clients, which may not register again.
         }),
         "0132120a10c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1",
     );
@@ -118,9 +118,9 @@ fn snapshot_records() {
         Record::Backup(backup),
         "0142170a10bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb1203302e31",
     );
-    let part = SnapshotPart {
+    let record_fragment = SnapshotPart {
         data: vec![0xee].into(),
         is_last: true,
     };
-    pin(Record::Part(part), "014a050a01ee1001");
+    pin(Record::Part(record_fragment), "014a050a01ee1001");
 }
