@@ -14,7 +14,7 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::status_text::describe_status;
 
-/// The `Snapshots` service.
+/// The `Snapshots` service, which downloads backups.
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     handle: Handle,
@@ -36,7 +36,7 @@ impl Snapshots {
     }
 
     /// Starts a backup of the current state. The client's deadline applies to the start. After that the
-    /// download fails only if it stalls for that long.
+    /// download times out only if it stalls for that long.
     pub async fn save(&self) -> Result<SnapshotDownload, Error> {
         let options = CallOptions::new(
             "/quorate.v1.Snapshots/Save",

@@ -19,7 +19,7 @@ pub struct StaleRoot {
     target: Target,
 }
 
-/// The response to a stale read, and its age.
+/// The response to a stale read, and an estimate of how stale it is.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stale<T> {
     /// The response message of the read.

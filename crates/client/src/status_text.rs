@@ -4,10 +4,9 @@ use std::error::Error as _;
 
 use tonic::Status;
 
-/// The longest text from a replica that goes into a message, in characters.
-const TEXT_CHARS_MAX: usize = 300;
+const ERROR_CHARS_MAX: usize = 300;
 
-/// Formats the code, the message and the causes of a status, each once.
+/// Formats the code, the message and the causes of a status, omitting repeated text.
 pub(crate) fn describe_status(status: &Status) -> String {
     let mut text = format!("{:?}", status.code());
     let mut details = status.message().to_owned();
@@ -31,7 +30,7 @@ pub(crate) fn describe_status(status: &Status) -> String {
 }
 
 pub(crate) fn truncate(text: &str) -> String {
-    match text.char_indices().nth(TEXT_CHARS_MAX) {
+    match text.char_indices().nth(ERROR_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),
     }

@@ -1,4 +1,4 @@
-//! The `Timestamps` service. All callers of a client share two streams, through [`crate::range_batcher`].
+//! The `Timestamps` service. [`crate::range_batcher`] batches all calls of a client onto two gRPC streams.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -63,7 +63,6 @@ struct TimestampSource {
 }
 
 struct Stream {
-    /// The connection that carries the stream.
     connection_id: u64,
     requests: mpsc::Sender<v1::AllocTimestampRequest>,
     responses: Streaming<v1::AllocTimestampResponse>,
@@ -93,11 +92,12 @@ impl TimestampSource {
     }
 
     /// Decides whether to retry after the request at `route` failed.
-    async fn failed(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
+    async fn handle_failure(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
         match Failure::of(status) {
             Failure::Redirected(hint) => self.router.redirected(route, hint, &self.core.topology),
             Failure::Overloaded { retry_after } => self.router.back_off(route, retry_after).await,
             Failure::Lost => self.router.failed(route),
+            // `Foreign`: the server lacks the method or sent an undecodable response.
             Failure::Foreign(_) if !route.is_leader => self.router.failed(route),
             Failure::Final(error) | Failure::Foreign(error) => return Err(error),
             Failure::ClientUnknown | Failure::RequestForgotten => {
@@ -129,7 +129,7 @@ impl RangeSource for TimestampSource {
                 }
                 AttemptResult::Completed(Err(status)) => {
                     self.stream = None;
-                    self.failed(&route, &status).await?;
+                    self.handle_failure(&route, &status).await?;
                 }
                 // Drop the stream: a late response on it would be mistaken for the next request's response.
                 AttemptResult::Superseded => self.stream = None,

@@ -21,12 +21,11 @@ use tonic::transport::Channel;
 
 use crate::login::Login;
 
-/// The largest response that the client accepts: a page of a listing with the largest rows.
+/// The largest response that the client accepts: one page of a listing whose items have the maximum size.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-const DETAILS: &str = "grpc-status-details-bin";
+const DETAILS_HEADER: &str = "grpc-status-details-bin";
 
-/// A channel to one replica, with the client's login.
 #[derive(Debug, Clone)]
 pub(crate) struct Transport {
     channel: Channel,
@@ -91,21 +90,21 @@ fn authenticate(
 }
 
 fn check_response(mut response: http::Response<Body>) -> http::Response<CheckedBody> {
-    check(response.headers_mut());
+    drop_invalid_details(response.headers_mut());
     response.map(CheckedBody)
 }
 
-fn check(headers: &mut http::HeaderMap) {
+fn drop_invalid_details(headers: &mut http::HeaderMap) {
     let broken = headers
-        .get(DETAILS)
+        .get(DETAILS_HEADER)
         .is_some_and(|value| !is_base64(value.as_bytes()));
     if broken {
-        tracing::warn!("the {DETAILS} header of a response is not base64; ignoring its error details");
-        headers.remove(DETAILS);
+        tracing::warn!("the {DETAILS_HEADER} header of a response is not base64; ignoring its error details");
+        headers.remove(DETAILS_HEADER);
     }
 }
 
-/// A response body whose trailers are checked.
+/// A response body that drops invalid status details from its trailers.
 pub(crate) struct CheckedBody(Body);
 
 impl HttpBody for CheckedBody {
@@ -120,7 +119,7 @@ impl HttpBody for CheckedBody {
         if let Poll::Ready(Some(Ok(frame))) = &mut polled
             && let Some(trailers) = frame.trailers_mut()
         {
-            check(trailers);
+            drop_invalid_details(trailers);
         }
         polled
     }
@@ -168,29 +167,29 @@ mod tests {
     #[test]
     fn details_that_would_make_tonic_panic_are_dropped_and_the_status_is_kept() {
         let cases: &[(&str, &str, bool)] = &[
-            ("nothing", "", true),
+            ("an empty value", "", true),
             ("one byte", "AA", true),
             ("one byte, padded", "AA==", true),
             ("two bytes", "AAA", true),
             ("two bytes, padded", "AAA=", true),
             ("three bytes", "++//", true),
-            ("bits left over", "AB", false),
-            ("bits left over after two bytes", "AAB", false),
-            ("a digit too few", "A", false),
-            ("a digit too few in the second group", "AAAAA", false),
-            ("padding of three", "A===", false),
+            ("nonzero unused bits after one byte", "AB", false),
+            ("nonzero unused bits after two bytes", "AAB", false),
+            ("a single base64 digit", "A", false),
+            ("a single digit in the second group", "AAAAA", false),
+            ("three padding characters", "A===", false),
             ("padding alone", "====", false),
             ("padding too short", "AA=", false),
             ("padding in the middle", "A=AA", false),
-            ("not a digit", "A!AA", false),
+            ("a character outside the alphabet", "A!AA", false),
             ("the URL-safe alphabet", "--__", false),
         ];
         for (name, value, kept) in cases {
             let mut headers = http::HeaderMap::new();
-            headers.insert(DETAILS, value.parse().expect("a header value"));
+            headers.insert(DETAILS_HEADER, value.parse().expect("a header value"));
             headers.insert("grpc-status", "14".parse().expect("a header value"));
-            check(&mut headers);
-            assert_eq!(headers.contains_key(DETAILS), *kept, "{name}");
+            drop_invalid_details(&mut headers);
+            assert_eq!(headers.contains_key(DETAILS_HEADER), *kept, "{name}");
             // tonic reads the remaining headers without a panic.
             let status = Status::from_header_map(&headers).expect("a status");
             assert_eq!(status.code(), tonic::Code::Unavailable, "{name}");

@@ -1,5 +1,4 @@
-//! The `Workers` service: inspects and changes assignments. Its changes are idempotent, so they are retried
-//! like reads.
+//! The client of the `Workers` service, which lists workers and controls the work assigned to them.
 
 use futures_util::Stream;
 use quorate_api::v1;

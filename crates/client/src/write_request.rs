@@ -16,11 +16,9 @@ pub trait DeduplicatedWrite: prost::Message + Clone + sealed::Write {
 pub(crate) mod sealed {
     use quorate_api::v1;
 
-    /// The part of a write that only this crate uses.
+    /// The methods of a write that only this crate uses.
     pub trait Write: Sized + 'static {
-        /// The method's name.
         const NAME: &'static str;
-        /// Returns the write with its request id set to `id`.
         fn with_request_id(self, id: v1::RequestId) -> Self;
         /// Wraps the write in the message type of the `Writes` stream.
         fn streamed(self) -> v1::write_request::Write;
@@ -29,11 +27,9 @@ pub(crate) mod sealed {
 
 /// A write that can be sent as a unary call.
 pub(crate) trait Unary: DeduplicatedWrite {
-    /// The path of its gRPC method.
     const PATH: &'static str;
 }
 
-/// Copies a streamed write and sets its request id.
 pub(crate) fn streamed_with_id(
     write: &v1::write_request::Write,
     id: v1::RequestId,

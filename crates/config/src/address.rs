@@ -110,7 +110,7 @@ pub struct Endpoint {
     pub tls: Option<bool>,
 }
 
-/// A list of client addresses.
+/// Parses a list of client addresses.
 pub fn endpoints(text: &str) -> Result<Vec<Endpoint>, String> {
     let endpoint = |entry| {
         let parts = Address::split(entry)?;
@@ -127,7 +127,7 @@ pub fn endpoints(text: &str) -> Result<Vec<Endpoint>, String> {
     entries(text)?.into_iter().map(endpoint).collect()
 }
 
-/// A local address without a port.
+/// Parses a bind address, which must not have a port.
 pub(crate) fn bind_host(text: &str) -> Result<String, String> {
     if text.parse::<Ipv6Addr>().is_ok() {
         return Ok(format!("[{text}]"));
@@ -141,7 +141,7 @@ pub(crate) fn bind_host(text: &str) -> Result<String, String> {
     }
 }
 
-/// The address of the HTTP port, as `host:port`. An empty host means all interfaces.
+/// Parses the address of the HTTP port into `host:port`. An empty host means all interfaces.
 pub fn http_address(text: &str) -> Result<String, String> {
     if let Ok(port) = text.parse::<u16>() {
         return Ok(format!(":{port}"));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn client_endpoints() {
+    fn client_endpoints_are_normalized_or_rejected() {
         let parse = |text: &str| {
             let addresses = endpoints(text)?.into_iter().map(|endpoint| endpoint.address);
             Ok(addresses.collect::<Vec<_>>().join(" "))
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn local_addresses() {
+    fn bind_hosts_and_http_addresses_are_normalized_or_rejected() {
         check(
             bind_host,
             &[

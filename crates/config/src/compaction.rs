@@ -11,7 +11,7 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 pub(crate) const RETENTION_MIN: Duration = Duration::from_secs(1);
 pub(crate) const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
-/// `None` if automatic compaction is off.
+/// Returns `None` if automatic compaction is off.
 pub(crate) fn parse(retention: &str, by_revision: bool) -> Result<Option<AutoCompaction>, String> {
     if is_off(retention) {
         return Ok(None);

@@ -8,7 +8,7 @@ use crate::table::{SETTINGS, Setting};
 const PREFIX: &str = "QUORATE_";
 /// The variables of `--seeds` and of its alias `--endpoints`.
 pub const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
-/// The variables of other flags that are not settings of a replica.
+/// Known variables that do not belong to a replica setting.
 const OTHER_VARIABLES: [&str; 6] = [
     "QUORATE_CONFIG",
     "QUORATE_USER",
@@ -103,7 +103,7 @@ fn is_service_link(name: &str, value: &OsStr) -> bool {
         [.., "PORT", _, "TCP" | "UDP" | "SCTP"] => true,
         [.., "PORT", _, "TCP" | "UDP" | "SCTP", "ADDR" | "PORT" | "PROTO"] => true,
         _ if name.contains("_SERVICE_PORT") => true,
-        [.., "PORT"] => value.to_string_lossy().contains("p://"),
+        [.., "PORT"] => value.to_string_lossy().contains("p://"), // tcp://, udp:// or sctp://
         _ => false,
     }
 }

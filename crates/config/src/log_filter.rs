@@ -3,8 +3,8 @@
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// Levels for libraries that the user's filter does not name. openraft warns dozens of times a second while a
-/// replica is down, which Quorate reports once.
+/// Levels for libraries that the user's filter does not name. openraft is off, because it warns dozens of
+/// times a second while a replica is down; Quorate logs that once.
 const LIBRARY_LEVELS: [(&str, &str); 6] = [
     ("openraft", "off"),
     ("raft_log", "warn"),

@@ -36,7 +36,7 @@ impl RawSettings {
         self.0.insert(setting(flag).flag, RawValue { value, origin });
     }
 
-    /// Returns the origin of the value, if there was one.
+    /// Removes a setting and returns its origin, if it was set.
     pub(crate) fn remove(&mut self, flag: &str) -> Option<String> {
         self.0.remove(flag).map(|raw| raw.origin)
     }

@@ -1,4 +1,4 @@
-//! Parses the list of replicas: `NAME=HOST` or `NAME=HOST:CLIENTS/PEERS/LIVENESS`.
+//! Parses the list of replicas: `NAME=HOST` or `NAME=HOST:CLIENTS/PEERS/LIVENESS` (three port numbers).
 
 use quorate_replica::MemberConfig;
 use quorate_types::MemberName;
@@ -6,7 +6,7 @@ use quorate_types::MemberName;
 use crate::address::{Address, CLIENT_PORT, PEER_PORT, entries};
 use crate::value::excerpt;
 
-/// etcd's client and peer ports, and Quorate's liveness port.
+/// etcd's client and peer ports, and the liveness port, over which replicas detect a crashed peer.
 const PORTS: [u16; 3] = [CLIENT_PORT, PEER_PORT, 2382];
 const SYNTAX_HINT: &str = "write NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS";
 
@@ -18,9 +18,9 @@ pub fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<MemberConfig>, St
     entries(&text)?.into_iter().map(parse).collect()
 }
 
-/// The first `size` pods of the StatefulSet of `member`, and whether `member` joins them because its ordinal
-/// is higher.
-pub(crate) fn of_stateful_set(
+/// Lists the first `size` pods of the StatefulSet of `member`. If `member` has a higher ordinal, it is
+/// appended and the flag is true: it must join the cluster instead of forming it.
+pub(crate) fn stateful_set_members(
     member: &str,
     domain: &str,
     size: u64,
@@ -92,7 +92,7 @@ mod tests {
 
     /// These strings are stored in the membership, so they must never change.
     #[test]
-    fn canonical_entries() {
+    fn entries_expand_to_stable_address_strings() {
         let cases = [
             ("a=Host.", "Host.:2379 Host.:2380 Host.:2382"),
             ("a=10.0.0.1:1/02/3", "10.0.0.1:1 10.0.0.1:2 10.0.0.1:3"),
@@ -142,9 +142,9 @@ mod tests {
     }
 
     #[test]
-    fn the_replicas_of_a_stateful_set() {
+    fn replicas_are_derived_from_the_pod_name_of_a_stateful_set() {
         let parsed = |member, domain, size| {
-            let (listed, joins) = of_stateful_set(member, domain, size)?;
+            let (listed, joins) = stateful_set_members(member, domain, size)?;
             let entries = listed
                 .iter()
                 .map(|listed| format!("{}={}", listed.name, listed.peer_address));

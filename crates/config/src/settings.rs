@@ -16,7 +16,7 @@ use crate::{compaction, log_filter, replicas, toml_file};
 
 /// The name of a standalone replica. It is not the host name, which changes on laptops and in containers.
 const STANDALONE_NAME: &str = "local";
-/// Bounds the list of a StatefulSet; the library checks which sizes can form a cluster.
+/// The largest `group_size` that parses. `quorate::Builder` later checks that it is 1, 3 or 5.
 const GROUP_SIZE_MAX: u64 = 9;
 /// Longest `session_grace_ms` and `drain_ms`: an hour.
 const MS_MAX: u64 = 3_600_000;
@@ -73,7 +73,7 @@ pub struct Settings {
     pub watch_progress_interval: Duration,
     /// How long a client may be silent before it is pinged.
     pub keepalive_interval: Duration,
-    /// How long it then has to respond.
+    /// How long a client has to respond to a ping.
     pub keepalive_timeout: Duration,
     /// Early revocation and the maximum TTL of leases.
     pub leases: LeasePolicy,
@@ -101,8 +101,7 @@ impl Settings {
         Self::merge(RawSettings::default(), Some(file), "host")?.checked()
     }
 
-    /// Parses the variables that a pod gets in addition to its name, its cluster and its TLS files. An unknown
-    /// one is an error.
+    /// Parses a pod's extra variables, which exclude its name, cluster and TLS files. Rejects unknown ones.
     pub fn from_pod_variables(environment: &Environment) -> Result<Self, String> {
         if let Some(unknown) = environment.unknown().into_iter().next() {
             let hint = unknown.similar.map(|name| format!("; did you mean {name}?"));
@@ -232,7 +231,7 @@ impl Settings {
     }
 }
 
-/// The list of replicas, and whether this one only joins.
+/// Returns the list of replicas, and whether this replica may only join an existing cluster.
 fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<MemberConfig>, bool), String> {
     let join = values.parse("join", boolean)?;
     if values.has("replicas") && values.has("peers-dns") {
@@ -248,7 +247,7 @@ fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<MemberCon
     let size = values.parse("group-size", |text| {
         number(text, 0..=GROUP_SIZE_MAX).map_err(|_| "choose 1, 3 or 5".to_owned())
     })?;
-    match values.optional("peers-dns", |domain| replicas::of_stateful_set(name, domain, size))? {
+    match values.optional("peers-dns", |domain| replicas::stateful_set_members(name, domain, size))? {
         Some((listed, joins)) => Ok((listed, joins || join)),
         None => Err("no replicas are listed; set replicas (NAME=HOST,...) or, in a StatefulSet, peers_dns. For a \
                      single local replica, run `quorate serve` without --config, --name, --join and --group-size"
@@ -327,7 +326,7 @@ mod tests {
         Settings::merge(flags.or(RawSettings::from_environment(&environment)), file, "a")?.checked()
     }
 
-    fn with_list(line: &str) -> Result<Settings, String> {
+    fn with_replicas(line: &str) -> Result<Settings, String> {
         merged(&format!("{LIST} {line}"), None)
     }
 
@@ -347,7 +346,7 @@ mod tests {
 
     #[test]
     fn defaults_are_those_of_the_library() {
-        let settings = with_list("").unwrap();
+        let settings = with_replicas("").unwrap();
         assert_eq!(settings.profile, Profile::default());
         assert_eq!(settings.leases, LeasePolicy::default());
         assert_eq!(settings.snapshot, SnapshotEvery::default());
@@ -380,16 +379,16 @@ mod tests {
                 "--auto-compaction-mode revision --auto-compaction-retention 1000",
             ),
         ];
-        let default = with_list("").unwrap();
+        let default = with_replicas("").unwrap();
         for (ordinary, canonical) in cases {
-            let want = with_list(canonical).expect(canonical);
+            let want = with_replicas(canonical).expect(canonical);
             assert_ne!(want, default, "{canonical}");
-            assert_eq!(with_list(ordinary), Ok(want), "{ordinary}");
+            assert_eq!(with_replicas(ordinary), Ok(want), "{ordinary}");
         }
         let empty = crate::table::SETTINGS
             .iter()
             .map(|setting| setting.variable() + "= ");
-        assert_eq!(with_list(&empty.collect::<String>()), Ok(default));
+        assert_eq!(with_replicas(&empty.collect::<String>()), Ok(default));
     }
 
     #[test]
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_comes_from_one_source() {
+    fn members_come_from_either_replicas_or_peers_dns() {
         let cases = [
             ("--name q-2 --peers-dns d", None, Ok((3, false))),
             ("--name q-3 --peers-dns d", None, Ok((4, true))),

@@ -18,7 +18,6 @@ pub(crate) fn read(path: &Path) -> Result<RawSettings, String> {
     parse(&read_text(path)?, &path.display().to_string())
 }
 
-/// The text of a configuration file in any format.
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let name = path.display();
     let unreadable = |error| format!("cannot read the configuration file {name}: {error}");
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_of_keys_and_values() {
+    fn keys_and_values_are_accepted_in_several_spellings() {
         let cases = [
             ("data_dir = 'd'", "data-dir", "d"),
             ("data-dir = 'd'", "data-dir", "d"),
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_and_line_endings() {
+    fn common_encodings_and_line_endings_are_accepted() {
         let utf16 =
             |unit: fn(u16) -> [u8; 2]| "\u{feff}name = 'a'\r\n".encode_utf16().flat_map(unit).collect();
         let cases: [Vec<u8>; 5] = [

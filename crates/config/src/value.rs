@@ -30,7 +30,7 @@ pub(crate) fn excerpt(text: &str) -> String {
     cut(text, 60)
 }
 
-/// A boolean in any of its usual spellings.
+/// Parses a boolean in any of its usual spellings.
 pub fn boolean(text: &str) -> Result<bool, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
@@ -47,7 +47,7 @@ pub(crate) fn is_off(text: &str) -> bool {
             .any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// One of two lower-case keywords, written in any letter case.
+/// Parses one of two lower-case keywords, written in any letter case.
 pub(crate) fn keyword(text: &str, choices: [&'static str; 2]) -> Result<&'static str, String> {
     let found = choices
         .into_iter()
@@ -55,13 +55,13 @@ pub(crate) fn keyword(text: &str, choices: [&'static str; 2]) -> Result<&'static
     found.ok_or_else(|| format!("choose {}", choices.join(" or ")))
 }
 
-/// The name of a timeout profile.
+/// Parses the name of an election timeout profile.
 pub fn profile(text: &str) -> Result<Profile, String> {
     let profile = text.trim().to_ascii_lowercase().parse();
     profile.map_err(|_| "choose lan, zone or region".to_owned())
 }
 
-/// A whole number. `20,000` and `20.000` are rejected: they mean different numbers in different countries.
+/// Parses a whole number. `20,000` and `20.000` are rejected, because their meaning depends on the country.
 pub fn whole_number(text: &str) -> Option<u64> {
     let text = text.trim().replace('_', "");
     if let Ok(number) = text.strip_suffix(".0").unwrap_or(&text).parse() {
@@ -72,14 +72,14 @@ pub fn whole_number(text: &str) -> Option<u64> {
     ((0.0..EXACT_MAX).contains(&number) && number.fract() == 0.0).then_some(number as u64)
 }
 
-/// A whole number in `range`.
+/// Parses a whole number in `range`.
 pub fn number(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let (min, max) = (range.start(), range.end());
     let number = whole_number(text).filter(|number| range.contains(number));
     number.ok_or_else(|| format!("expected a whole number from {min} to {max}"))
 }
 
-/// A number of bytes, with an optional unit. It fits an `i64`, as etcd's API requires.
+/// Parses a number of bytes, with an optional unit. It fits an `i64`, as etcd's API requires.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let with_unit = || Some(text.trim().parse::<ByteSize>().ok()?.as_u64());
     match whole_number(text).or_else(with_unit) {
@@ -89,7 +89,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A duration such as `1.5s` or `1h30m`. A bare number counts in `unit`, and is an error without one.
+/// Parses a duration such as `1.5s` or `1h30m`. A bare number is in `unit`, or an error if `unit` is `None`.
 pub fn duration(text: &str, unit: Option<Duration>) -> Result<Duration, String> {
     if let (Some(count), Some(unit)) = (whole_number(text), unit) {
         let nanos = unit.as_nanos() * u128::from(count);
@@ -119,7 +119,7 @@ pub fn duration(text: &str, unit: Option<Duration>) -> Result<Duration, String> 
         .ok_or_else(|| "expected a duration such as 800ms, 1.5s, 1h30m or 1d".to_owned())
 }
 
-/// A duration in milliseconds, which is also the unit of a bare number.
+/// Parses a duration into milliseconds, which is also the unit of a bare number.
 pub fn millis(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let duration = duration(text, Some(Duration::from_millis(1)))?;
     let is_whole = duration.subsec_nanos() % 1_000_000 == 0;
@@ -132,7 +132,7 @@ pub fn millis(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     }
 }
 
-/// A duration in seconds, which is also the unit of a bare number.
+/// Parses a duration into seconds, which is also the unit of a bare number.
 pub fn seconds(text: &str) -> Result<u64, String> {
     match duration(text, Some(Duration::from_secs(1)))? {
         duration if duration.subsec_nanos() == 0 => Ok(duration.as_secs()),

@@ -14,7 +14,7 @@
 //!    `term`. An absent `leader` means that the replica knows of none. `members` lists all replicas with
 //!    their `client_address`. If a stream breaks or is silent for twelve seconds, reconnect to that replica.
 //!    If the leader's connection breaks while a call is waiting, try another replica after a few
-//!    milliseconds: with many listeners, the topology update can take a second.
+//!    milliseconds: with many clients, the topology update can take a second.
 //! 2. **Follow redirects.** Every error carries plain trailers (or headers, if the response has no body):
 //!
 //!    | trailer | meaning |

@@ -107,7 +107,7 @@ impl KeepaliveTask {
                 End::Fenced => return self.fenced(),
                 End::Closed | End::Abandoned => return self.closed(),
             }
-            self.tracker.lost(Instant::now());
+            self.tracker.on_lost(Instant::now());
             self.publish();
             // Keep the old stream until there is a new one. If the leader is only slow, it would treat the
             // closed stream as the worker's death.
@@ -165,12 +165,12 @@ impl KeepaliveTask {
                     Some(close) => self.closing = Some(close),
                     None => return End::Abandoned,
                 },
-                () = sleep_until(self.tracker.due()) => {
+                () = sleep_until(self.tracker.next_due()) => {
                     let keep_alive = request(attach_request::Kind::KeepAlive(v1::KeepAlive {}));
                     if stream.requests.try_send(keep_alive).is_err() {
                         return End::Lost("the stream no longer accepts requests".to_owned());
                     }
-                    self.tracker.sent(Instant::now());
+                    self.tracker.on_sent(Instant::now());
                 }
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
                     return End::Lost("the stream no longer accepts requests".to_owned());
@@ -278,12 +278,12 @@ impl KeepaliveTask {
     }
 
     fn fenced(&mut self) {
-        self.tracker.fenced();
+        self.tracker.on_fenced();
         self.publish();
     }
 
     fn closed(&mut self) {
-        self.tracker.closed();
+        self.tracker.on_closed();
         self.publish();
         if let Some(close) = self.closing.take() {
             // The caller may have stopped waiting.

@@ -30,14 +30,13 @@ use state::{SessionTracker, resume_delay};
 
 pub use state::SessionState;
 
-/// A session that is not open yet.
+/// A session that is configured but not open yet; [`OpenSession::open`] opens it.
 #[derive(Debug)]
 pub struct OpenSession {
     handle: Handle,
     worker: v1::Worker,
     ttl: Duration,
     states: watch::Sender<SessionState>,
-    /// `None` if the session takes no assignments.
     assignments: Option<Arc<SharedAssignments>>,
 }
 
@@ -82,7 +81,7 @@ impl OpenSession {
         }
     }
 
-    /// Makes the session take assignments, which `assignments` tracks.
+    /// Makes the cluster assign work to this session. The work is tracked in `assignments`.
     pub(crate) fn with_assignments(mut self, assignments: Arc<SharedAssignments>) -> Self {
         self.assignments = Some(assignments);
         self
@@ -128,6 +127,7 @@ impl OpenSession {
         Ok(self.start_keepalive(attached))
     }
 
+    /// Opens the session's `Attach` stream on the leader, and retries until it is accepted or rejected.
     async fn attach(&self, last_error: &mut String) -> Result<Box<Attached>, Error> {
         let core = self.handle.core();
         let mut router = Router::new(&core.topology, Target::Leader);
@@ -162,10 +162,10 @@ impl OpenSession {
 
     fn start_keepalive(self, attached: Box<Attached>) -> Session {
         let opened = attached.opened;
-        let (control, requests) = mpsc::channel(1);
+        let (control, close_requests) = mpsc::channel(1);
         let (confirmed, confirmations) = watch::channel(attached.sent);
         let mut tracker = SessionTracker::new(attached.sent, self.handle.core().began);
-        tracker.opened(attached.sent, Duration::from_millis(opened.ttl_ms));
+        tracker.on_opened(attached.sent, Duration::from_millis(opened.ttl_ms));
         let session = Session {
             handle: self.handle,
             id: opened.session_id,
@@ -186,7 +186,7 @@ impl OpenSession {
             tracker,
             states: self.states,
             confirmed,
-            control: requests,
+            control: close_requests,
             closing: None,
             assignments: self.assignments,
         };
@@ -258,7 +258,7 @@ impl Sessions {
         Self { handle }
     }
 
-    /// One page of the live sessions, linearizable; see [`Sessions::list_all`].
+    /// Returns one page of the live sessions, with a linearizable read. See also [`Sessions::list_all`].
     pub async fn list(&self, request: v1::ListSessionsRequest) -> Result<v1::ListSessionsResponse, Error> {
         self.handle
             .read("/quorate.v1.Sessions/ListSessions", request)

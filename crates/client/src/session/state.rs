@@ -27,15 +27,14 @@ pub enum SessionState {
     Closed,
 }
 
-/// The state of a session, and its keepalives in flight.
 #[derive(Debug)]
 pub(super) struct SessionTracker {
     state: SessionState,
     ttl: Duration,
     /// The send times of the keepalives that await a response, oldest first.
     in_flight: VecDeque<Instant>,
-    sent: Instant,
-    confirmed: Instant,
+    last_sent_at: Instant,
+    confirmed_at: Instant,
     /// The instant from which the [`TICKS_PER_TTL`] are counted; the same for all sessions of a client.
     origin: Instant,
 }
@@ -50,8 +49,8 @@ impl SessionTracker {
             state: SessionState::Connecting,
             ttl: Duration::ZERO,
             in_flight: VecDeque::new(),
-            sent: now,
-            confirmed: now,
+            last_sent_at: now,
+            confirmed_at: now,
             origin,
         }
     }
@@ -61,53 +60,52 @@ impl SessionTracker {
     }
 
     /// Records that the session was opened or resumed by a request sent at `sent`.
-    pub(super) fn opened(&mut self, sent: Instant, ttl: Duration) {
+    pub(super) fn on_opened(&mut self, sent: Instant, ttl: Duration) {
         if self.is_over() {
             return;
         }
         self.state = SessionState::Ready;
         self.ttl = clamp_ttl(ttl);
         self.in_flight.clear();
-        self.sent = sent;
-        self.confirmed = sent;
+        self.last_sent_at = sent;
+        self.confirmed_at = sent;
     }
 
-    pub(super) fn sent(&mut self, now: Instant) {
-        self.sent = now;
+    pub(super) fn on_sent(&mut self, now: Instant) {
+        self.last_sent_at = now;
         self.in_flight.push_back(now);
     }
 
     /// Records the response to the oldest keepalive in flight; responses arrive in order.
     pub(super) fn on_kept_alive(&mut self, ttl: Duration) {
         if let Some(sent) = self.in_flight.pop_front() {
-            self.confirmed = sent;
+            self.confirmed_at = sent;
             self.ttl = clamp_ttl(ttl);
         }
     }
 
-    pub(super) fn lost(&mut self, now: Instant) {
+    pub(super) fn on_lost(&mut self, now: Instant) {
         self.in_flight.clear();
         if self.state == SessionState::Ready {
             self.state = SessionState::Jeopardy { since: now };
         }
     }
 
-    /// Records that the cluster has ended the session.
-    pub(super) fn fenced(&mut self) {
+    pub(super) fn on_fenced(&mut self) {
         if !self.is_over() {
             self.state = SessionState::Fenced;
         }
     }
 
-    /// Records that the worker has ended the session.
-    pub(super) fn closed(&mut self) {
+    pub(super) fn on_closed(&mut self) {
         if !self.is_over() {
             self.state = SessionState::Closed;
         }
     }
 
-    pub(super) fn due(&self) -> Instant {
-        let due = self.sent + self.ttl / 3;
+    /// When to send the next keepalive: a third of the TTL after the last one, rounded down to a tick.
+    pub(super) fn next_due(&self) -> Instant {
+        let due = self.last_sent_at + self.ttl / 3;
         let step = (self.ttl / TICKS_PER_TTL).max(Duration::from_millis(1));
         let past_tick = due.saturating_duration_since(self.origin).as_nanos() % step.as_nanos();
         due - Duration::from_nanos(u64::try_from(past_tick).unwrap_or_default())
@@ -119,7 +117,7 @@ impl SessionTracker {
     }
 
     pub(super) fn confirmed_until(&self) -> Instant {
-        self.confirmed + self.ttl
+        self.confirmed_at + self.ttl
     }
 
     fn is_over(&self) -> bool {
@@ -139,7 +137,7 @@ fn clamp_ttl(ttl: Duration) -> Duration {
 }
 
 /// The delay before resuming at a new leader, to which all workers reconnect. It is a random time up to
-/// `within`, which the cluster sets and adds to each session's TTL. It has a minimum, so that the new leader
+/// `within`; the cluster extends each TTL by that much. The delay has a minimum, so that the new leader
 /// serves other requests first. `fraction` in `[0, 1)` is the jitter.
 pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
     let within = within.min(FAILOVER_DELAY_MAX);
@@ -181,7 +179,7 @@ mod tests {
         // confirmed.
         type Case = (&'static str, &'static [(u64, Step)], S, u64);
         let cases: &[Case] = &[
-            ("before it is opened", &[], S::Connecting, 0),
+            ("the session is not open yet", &[], S::Connecting, 0),
             (
                 "the TTL counts from when the open request was sent",
                 &[(1, Opened)],
@@ -195,7 +193,7 @@ mod tests {
                 10,
             ),
             (
-                "a response confirms from the send time",
+                "after a response, the TTL counts from the keepalive's send time",
                 &[(1, Opened), (4, Sent), (6, KeptAlive)],
                 S::Ready,
                 13,
@@ -213,7 +211,7 @@ mod tests {
                 10,
             ),
             (
-                "a lost stream",
+                "a lost stream puts the session in jeopardy",
                 &[(1, Opened), (4, Sent), (5, Lost), (6, Lost)],
                 S::Jeopardy { since: second(5) },
                 10,
@@ -225,7 +223,7 @@ mod tests {
                 S::Ready,
                 16,
             ),
-            ("lost before it was opened", &[(1, Lost)], S::Connecting, 0),
+            ("a loss before opening is ignored", &[(1, Lost)], S::Connecting, 0),
             (
                 "the fenced state is final",
                 &[(1, Opened), (2, Fenced), (3, Opened), (4, Lost), (5, Closed)],
@@ -243,12 +241,12 @@ mod tests {
             let mut tracker = SessionTracker::new(start, start);
             for (at, step) in *steps {
                 match step {
-                    Opened => tracker.opened(second(*at), TTL),
-                    Sent => tracker.sent(second(*at)),
+                    Opened => tracker.on_opened(second(*at), TTL),
+                    Sent => tracker.on_sent(second(*at)),
                     KeptAlive => tracker.on_kept_alive(TTL),
-                    Lost => tracker.lost(second(*at)),
-                    Fenced => tracker.fenced(),
-                    Closed => tracker.closed(),
+                    Lost => tracker.on_lost(second(*at)),
+                    Fenced => tracker.on_fenced(),
+                    Closed => tracker.on_closed(),
                 }
             }
             assert_eq!(tracker.state(), *state, "{name}");
@@ -260,12 +258,12 @@ mod tests {
     fn keepalives_are_due_after_a_third_of_the_ttl_and_overdue_after_two_thirds() {
         let start = Instant::now();
         let mut tracker = SessionTracker::new(start, start);
-        tracker.opened(start, TTL);
-        assert_eq!((tracker.due(), tracker.overdue()), (start + TTL / 3, None));
-        tracker.sent(start + TTL / 3);
-        tracker.sent(start + TTL * 2 / 3);
+        tracker.on_opened(start, TTL);
+        assert_eq!((tracker.next_due(), tracker.overdue()), (start + TTL / 3, None));
+        tracker.on_sent(start + TTL / 3);
+        tracker.on_sent(start + TTL * 2 / 3);
         assert_eq!(
-            (tracker.due(), tracker.overdue()),
+            (tracker.next_due(), tracker.overdue()),
             (start + TTL, Some(start + TTL))
         );
         tracker.on_kept_alive(TTL);
@@ -273,25 +271,28 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_ttl_neither_spins_nor_overflows() {
+    fn a_granted_ttl_that_is_out_of_range_is_clamped() {
         let start = Instant::now();
         for (granted, want) in [
             (Duration::ZERO, Duration::from_secs(1)),
             (Duration::MAX, Duration::from_secs(86_400)),
         ] {
             let mut tracker = SessionTracker::new(start, start);
-            tracker.opened(start, granted);
+            tracker.on_opened(start, granted);
             // A third of the TTL, in whole ticks.
             let due = start + want / TICKS_PER_TTL * (TICKS_PER_TTL / 3);
-            assert_eq!((tracker.due(), tracker.confirmed_until()), (due, start + want));
-            tracker.sent(start);
+            assert_eq!(
+                (tracker.next_due(), tracker.confirmed_until()),
+                (due, start + want)
+            );
+            tracker.on_sent(start);
             tracker.on_kept_alive(granted);
             assert_eq!(tracker.confirmed_until(), start + want);
         }
     }
 
     #[test]
-    fn resume_delays_in_milliseconds() {
+    fn resume_and_failover_delays_are_jittered_and_capped() {
         let millis = |failures, ttl_ms, fraction| {
             resume_delay(failures, Duration::from_millis(ttl_ms), fraction).as_millis()
         };

@@ -1,17 +1,17 @@
 //! The delay before reconnecting to an address.
 //!
-//! The delay is short, at most [`DELAY_MAX`], while no replica responds. Otherwise it may grow to a few
-//! seconds, so that reconnecting clients do not slow down the next leader. It has jitter. A connection that
-//! breaks at once counts as refused. If a replica accepts but stays silent, it gets twice as long next time,
+//! While no replica responds, the delay is at most [`DELAY_MAX`]. Otherwise it may grow to a few
+//! seconds, so that reconnecting clients do not slow down the next leader. A connection that breaks at once
+//! counts as refused. If a replica accepts a connection but stays silent, its next timeout is doubled,
 //! because a reconnect storm is the likely cause.
 
 use std::time::Duration;
 
 /// The first delay while no replica responds.
-const DELAY_FIRST: Duration = Duration::from_millis(2);
+const INITIAL_DELAY: Duration = Duration::from_millis(2);
 /// The first delay while another replica responds. A failover is usually over by then, and a live leader that
 /// only lost this connection is unreachable for no longer than this.
-const CONNECTED_DELAY_FIRST: Duration = Duration::from_millis(30);
+const CONNECTED_INITIAL_DELAY: Duration = Duration::from_millis(30);
 /// The longest delay while no replica responds.
 pub(super) const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The longest delay while another replica responds. A replica that is reported as the leader is dialled at
@@ -22,8 +22,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A replica responds at once, so a new connection that is silent for this long is closed.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often that timeout is doubled at most.
-const DOUBLINGS_MAX: u32 = 3;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
@@ -34,8 +33,8 @@ pub(super) struct Backoff {
 
 impl Backoff {
     /// How long the next connection may take to deliver its first response.
-    pub(super) fn call_timeout(&self) -> Duration {
-        FIRST_RESPONSE_TIMEOUT * (1 << self.timeouts.min(DOUBLINGS_MAX))
+    pub(super) fn response_timeout(&self) -> Duration {
+        FIRST_RESPONSE_TIMEOUT * (1 << self.timeouts.min(TIMEOUT_DOUBLINGS_MAX))
     }
 
     pub(super) fn record_timeout(&mut self) {
@@ -56,9 +55,9 @@ impl Backoff {
             self.failures = 0;
         }
         let (first, longest) = if is_disconnected {
-            (DELAY_FIRST, DELAY_MAX)
+            (INITIAL_DELAY, DELAY_MAX)
         } else {
-            (CONNECTED_DELAY_FIRST, CONNECTED_DELAY_MAX)
+            (CONNECTED_INITIAL_DELAY, CONNECTED_DELAY_MAX)
         };
         let doubled = first.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
@@ -67,7 +66,7 @@ impl Backoff {
 
     /// The delay when the client has no connection to the leader.
     pub(super) fn urgent_delay(fraction: f64) -> Duration {
-        DELAY_FIRST.mul_f64(fraction)
+        INITIAL_DELAY.mul_f64(fraction)
     }
 }
 
@@ -80,20 +79,21 @@ mod tests {
         let mut backoff = Backoff::default();
         let mut seconds = Vec::new();
         for _ in 0..5 {
-            seconds.push(backoff.call_timeout().as_secs());
+            seconds.push(backoff.response_timeout().as_secs());
             backoff.record_timeout();
             backoff.next_delay(Duration::ZERO, false, 0.0);
         }
         assert_eq!(seconds, [2, 4, 8, 16, 16]);
         backoff.next_delay(Duration::from_millis(1), false, 0.0);
-        assert_eq!(backoff.call_timeout().as_secs(), 2);
+        assert_eq!(backoff.response_timeout().as_secs(), 2);
     }
 
     const BRIEF: Duration = Duration::ZERO;
     const STABLE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn delays_in_milliseconds() {
+    fn the_reconnect_delay_doubles_up_to_its_limit() {
+        // The label, each connection's (lifetime, is_disconnected, jitter), and the delays in milliseconds.
         type Case<'a> = (&'a str, &'a [(Duration, bool, f64)], &'a [u128]);
         let cases: &[Case] = &[
             (

@@ -1,7 +1,7 @@
 //! The connection to one address, with the topology stream that shows whether the replica is alive.
 //!
-//! A connection that breaks or falls silent is replaced by a new channel, so no request waits behind
-//! another's connection attempt. The host name is resolved each time.
+//! A connection that breaks or falls silent is replaced by a new channel, so that requests never queue behind
+//! a reconnection attempt. The host name is resolved each time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,7 @@ use crate::transport::Transport;
 /// healthy ones are never pinged: with tens of thousands of connections, pings would keep both ends busy.
 const PING_AFTER: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A stream is dead after three report intervals of silence, unless it waits behind other responses on a slow
-/// link.
+/// A topology stream is dead after three missed reports, unless other data still arrives on its connection.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 
 /// Keeps a connection to `address` until the task is aborted.
@@ -39,9 +38,7 @@ pub(super) async fn maintain(topology: Arc<Topology>, network: Arc<dyn Network>,
             &mut first_response_at,
         )
         .await;
-        let lifetime = first_response_at.map_or(Duration::ZERO, |first_response_at: Instant| {
-            first_response_at.elapsed()
-        });
+        let lifetime = first_response_at.map_or(Duration::ZERO, |at: Instant| at.elapsed());
         tracing::debug!(%address, why, "no connection to a replica");
         topology.on_lost(&address, why);
         // `urgency` signals that the leader is unreachable and redials must not wait. Ignore the signal from
@@ -68,8 +65,8 @@ async fn watch_replica(
     backoff: &mut Backoff,
     first_response_at: &mut Option<Instant>,
 ) -> String {
-    let call_timeout = backoff.call_timeout();
-    let endpoint = match channel_endpoint(address, call_timeout / 2) {
+    let response_timeout = backoff.response_timeout();
+    let endpoint = match channel_endpoint(address, response_timeout / 2) {
         Ok(endpoint) => endpoint,
         Err(error) => return format!("is not a valid address ({error})"),
     };
@@ -94,18 +91,18 @@ async fn watch_replica(
         Ok::<_, Status>((stream, first))
     };
     let began = Instant::now();
-    let (mut stream, mut message) = match timeout(call_timeout, opening).await {
+    let (mut stream, mut message) = match timeout(response_timeout, opening).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(status)) => {
             // The connection attempt timed out.
-            if began.elapsed() >= call_timeout / 2 {
+            if began.elapsed() >= response_timeout / 2 {
                 backoff.record_timeout();
             }
             return connection_error.explain(describe_status(&status));
         }
         Err(_) => {
             backoff.record_timeout();
-            return format!("no response within {call_timeout:?}");
+            return format!("no response within {response_timeout:?}");
         }
     };
     *first_response_at = Some(Instant::now());

@@ -18,8 +18,7 @@ use super::state::{Route, Topology, closed};
 pub(crate) const LATE_AFTER: Duration = Duration::from_millis(3);
 /// A probe continues until no response has been late for this long, because late responses come in groups.
 const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a replica has ended a probe's stream.
-const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_AFTER_STREAM_END: Duration = Duration::from_millis(50);
 
 impl Topology {
     /// Waits for a response, and starts a probe if it is late.
@@ -45,19 +44,18 @@ impl Topology {
         let probing = async {
             loop {
                 self.late.notified().await;
-                let quiet =
-                    async { while timeout(PROBE_IDLE_TIMEOUT, self.late.notified()).await.is_ok() {} };
-                tokio::pin!(quiet);
-                while let Some(other) = self.other_than_leader() {
+                let idle = async { while timeout(PROBE_IDLE_TIMEOUT, self.late.notified()).await.is_ok() {} };
+                tokio::pin!(idle);
+                while let Some(other) = self.random_non_leader() {
                     tokio::select! {
                         biased;
-                        () = self.listen(&other) => {
-                            sleep(PAUSE).await;
+                        () = self.collect_leader_hints(&other) => {
+                            sleep(PAUSE_AFTER_STREAM_END).await;
                             break;
                         }
                         // A leader cannot report its own death, so switch to another replica.
-                        () = self.becomes_leader(&other) => {}
-                        () = &mut quiet => break,
+                        () = self.wait_until_leads(&other) => {}
+                        () = &mut idle => break,
                     }
                 }
             }
@@ -69,15 +67,14 @@ impl Topology {
         }
     }
 
-    /// A random connected replica other than the cached leader.
-    fn other_than_leader(&self) -> Option<Route> {
+    fn random_non_leader(&self) -> Option<Route> {
         let view = self.views.borrow();
         let others: Vec<&Route> = view.routes.iter().filter(|route| !route.is_leader).collect();
         let other = others.get(entropy::random_index(others.len()))?;
         Some((*other).clone())
     }
 
-    async fn becomes_leader(&self, other: &Route) {
+    async fn wait_until_leads(&self, other: &Route) {
         let leads = |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.node == other.node);
         if self.leaders().wait_for(leads).await.is_err() {
             // The topology is gone, and the probe is about to be dropped with it.
@@ -85,8 +82,8 @@ impl Topology {
         }
     }
 
-    /// Uses each leader that `other` reports as a hint, until its stream ends.
-    async fn listen(&self, other: &Route) {
+    /// Updates the cached leader from the reports of `other`, until its topology stream ends.
+    async fn collect_leader_hints(&self, other: &Route) {
         let mut client = v1::cluster_client::ClusterClient::new(other.transport.clone());
         // `hurried` asks the replica to notify this stream of a new leader before ordinary streams.
         let request = v1::WatchTopologyRequest { hurried: true };

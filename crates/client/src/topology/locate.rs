@@ -17,7 +17,7 @@ use tonic::metadata::MetadataMap;
 
 use super::state::Topology;
 
-/// A header of `WatchTopology`, once for each other member with a host name: `HOST:PORT=IP`.
+/// A `WatchTopology` response header, `HOST:PORT=IP`, repeated for each other member that has a host name.
 const MEMBER_IP: &str = "quorate-member-ip";
 /// How long the host name is dialled before a replica is asked. A failover is over by then, so these requests
 /// do not slow it down.
@@ -61,22 +61,23 @@ fn find_ip(headers: &MetadataMap, address: &str) -> Option<SocketAddr> {
 }
 
 /// A network that falls back on the IP addresses that replicas report.
-pub(super) struct Locating {
+pub(super) struct IpFallbackNetwork {
     /// Weak, because the topology owns the channels that dial through this.
     pub(super) topology: Weak<Topology>,
     pub(super) inner: Arc<dyn Network>,
 }
 
-impl Locating {
+impl IpFallbackNetwork {
     async fn dial_ip(&self, address: &str) -> Option<Stream> {
         sleep(HEAD_START).await;
         let found = self.topology.upgrade()?.locate(address).await?;
+        // Dial the IP address `found`; TLS verifies the host name in `address`.
         let dialling = self.inner.dial_place(found, address);
         timeout(LOCATE_TIMEOUT, dialling).await.ok()?.ok()
     }
 }
 
-impl Network for Locating {
+impl Network for IpFallbackNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         self.inner.resolve(address)
     }

@@ -20,7 +20,7 @@ use quorate_host::Network;
 use tokio::task::{AbortHandle, JoinSet};
 
 pub(crate) use leader_probe::LATE_AFTER;
-use locate::Locating;
+use locate::IpFallbackNetwork;
 pub use report::Leader;
 pub(crate) use state::{Route, Topology, View, closed};
 
@@ -28,9 +28,9 @@ pub(crate) use state::{Route, Topology, View, closed};
 /// connections. The rest are ignored.
 const CONNECTIONS_MAX: usize = 32;
 
-/// Keeps a connection to each wanted address until the topology is closed. Owns and joins their tasks.
+/// Keeps a connection to each address in `topology.wanted`, one task each, until the topology is closed.
 pub(crate) async fn maintain_connections(topology: Arc<Topology>, network: Arc<dyn Network>) {
-    let network: Arc<dyn Network> = Arc::new(Locating {
+    let network: Arc<dyn Network> = Arc::new(IpFallbackNetwork {
         topology: Arc::downgrade(&topology),
         inner: network,
     });
@@ -76,7 +76,7 @@ pub(crate) async fn maintain_connections(topology: Arc<Topology>, network: Arc<d
         }
     }
     tasks.shutdown().await;
-    // Handles of a closed client may live on; its connections must not.
+    // Release the connections now, because the application may keep handles of the closed client.
     for address in running.keys() {
         topology.on_dropped(address);
     }

@@ -25,7 +25,7 @@ impl Leader {
         (self.term, self.node)
     }
 
-    /// Converts a hint. Returns `None` if its address is invalid.
+    /// Converts the leader named in a redirect or report. Returns `None` if its address is invalid.
     pub(crate) fn from_hint(hint: &v1::LeaderHint) -> Option<Self> {
         check_address(&hint.address).ok()?;
         Some(Self {
@@ -36,7 +36,6 @@ impl Leader {
     }
 }
 
-/// What one replica reports about the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ReplicaReport {
     /// `None` while the replica belongs to no cluster.

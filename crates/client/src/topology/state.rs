@@ -22,7 +22,7 @@ pub(crate) struct Route {
     pub(crate) connection_id: u64,
     /// The [`View::leader_version`] when this route was created.
     pub(crate) leader_version: u64,
-    /// Whether the replica was the cached leader then.
+    /// Whether the replica was the cached leader when this route was created.
     pub(crate) is_leader: bool,
     pub(crate) transport: Transport,
 }
@@ -30,10 +30,8 @@ pub(crate) struct Route {
 /// The reachable replicas and the leader, at one instant.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
-    /// The client was closed.
     pub(crate) closed: bool,
-    /// Incremented whenever a leader is cached or confirmed again. A leader with a new version is tried at
-    /// once.
+    /// Incremented whenever a leader is cached or confirmed again. Waiting calls then retry at once.
     pub(crate) leader_version: u64,
     /// The cached leader, whether or not it responds.
     pub(crate) cached_leader: Option<Leader>,
@@ -43,12 +41,12 @@ pub(crate) struct View {
     pub(crate) routes: Vec<Route>,
 }
 
-/// The connections to the replicas, and the cached leader.
 #[derive(Debug)]
 pub(crate) struct Topology {
     state: Mutex<State>,
     pub(super) views: watch::Sender<Arc<View>>,
     leaders: watch::Sender<Option<Leader>>,
+    /// The addresses to keep a connection to.
     pub(super) wanted: watch::Sender<BTreeSet<String>>,
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgency: watch::Sender<u64>,
@@ -56,7 +54,6 @@ pub(crate) struct Topology {
     pub(super) late: Notify,
     /// A replica has reported the IP addresses of members that have host names.
     pub(super) reports_ips: AtomicBool,
-    /// Shared by all connections.
     pub(super) login: Option<Arc<Login>>,
 }
 
@@ -100,7 +97,6 @@ impl Topology {
         self.lock().tracker.members().to_vec()
     }
 
-    /// Describes the state of each address, for an error message.
     pub(crate) fn describe(&self) -> String {
         self.lock().tracker.describe()
     }
@@ -147,7 +143,7 @@ impl Topology {
         });
     }
 
-    /// Whether no replica responds. The first replica that comes back then reports the other members.
+    /// Whether no replica responds.
     pub(super) fn is_disconnected(&self) -> bool {
         self.lock().transports.is_empty()
     }
@@ -180,15 +176,15 @@ impl Topology {
             modified
         });
         let leader = state.tracker.leader().filter(|_| !state.closed).cloned();
-        self.leaders.send_if_modified(|old| replace(old, leader));
+        self.leaders.send_if_modified(|old| set_if_changed(old, leader));
         self.wanted
-            .send_if_modified(|old| replace(old, state.tracker.wanted()));
+            .send_if_modified(|old| set_if_changed(old, state.tracker.wanted()));
         self.urgency
-            .send_if_modified(|old| replace(old, state.tracker.urgency()));
+            .send_if_modified(|old| set_if_changed(old, state.tracker.urgency()));
     }
 }
 
-fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
+fn set_if_changed<T: PartialEq>(old: &mut T, new: T) -> bool {
     let modified = *old != new;
     *old = new;
     modified
@@ -229,12 +225,11 @@ impl View {
                 .map(|r| (r.connection_id, r.is_leader))
                 .collect::<Vec<_>>()
         };
-        let rest = |view: &Self| (view.closed, view.leader_version, view.cached_leader.is_some());
-        rest(self) == rest(other) && connections(self) == connections(other)
+        let summary = |view: &Self| (view.closed, view.leader_version, view.cached_leader.is_some());
+        summary(self) == summary(other) && connections(self) == connections(other)
     }
 }
 
-/// Returns once the client is closed.
 pub(crate) async fn closed(views: &mut watch::Receiver<Arc<View>>) {
     // An error means that the topology is gone, and the client with it.
     let _ = views.wait_for(|view| view.closed).await;

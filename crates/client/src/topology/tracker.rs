@@ -1,8 +1,8 @@
 //! Derives the leader and the addresses to connect to from the replicas' reports, as a pure state machine.
 //!
 //! - The cached leader is the one with the highest rank (term, then node id) in any report.
-//! - It is in doubt once its connection breaks or it reports that it does not lead. Only its own report or a
-//!   higher rank ends the doubt, because other replicas may not have noticed yet.
+//! - That leader is in doubt once its connection breaks or it denies that it leads, and is then not used.
+//!   Only its own report or a higher rank ends the doubt, because other replicas' reports may be outdated.
 //! - Only the first cluster that responds is accepted, so seeds of two clusters cannot be mixed.
 //! - Seeds are dialled until the members' own addresses respond, and again when no such address responds.
 
@@ -13,7 +13,6 @@ use quorate_types::{ClusterId, NodeId, Term};
 
 use super::report::{Leader, MEMBERS_MAX, ReplicaReport};
 
-/// The cached leader, the members and the state of each address.
 #[derive(Debug)]
 pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
@@ -30,11 +29,9 @@ pub(super) struct LeaderTracker {
 
 #[derive(Debug, Default)]
 struct AddressState {
-    /// The replica that responds at this address.
     responder: Option<NodeId>,
-    /// Why no replica responds.
     last_error: Option<String>,
-    /// This is a seed whose replica responds at its advertised address.
+    /// This seed is no longer dialled, because its replica responds at its advertised address.
     retired: bool,
 }
 
@@ -53,8 +50,7 @@ impl LeaderTracker {
         }
     }
 
-    /// Applies a report received at `address`. Returns false if it is unusable; [`Self::describe`] then says
-    /// why.
+    /// Applies a report received at `address`. Returns false if the sender is not in this client's cluster.
     pub(super) fn on_report(&mut self, address: &str, report: ReplicaReport) -> bool {
         let last_error = match (self.cluster, report.cluster) {
             (_, None) => Some("has not joined a cluster yet".to_owned()),
@@ -99,7 +95,6 @@ impl LeaderTracker {
         self.consider_leader(leader, None);
     }
 
-    /// The leader, unless it is in doubt.
     pub(super) fn leader(&self) -> Option<&Leader> {
         self.best_leader.as_ref().filter(|_| !self.is_in_doubt)
     }
@@ -109,8 +104,7 @@ impl LeaderTracker {
         self.leader_version
     }
 
-    /// Incremented whenever the client is left without a connection to the leader. Pending redials then start
-    /// at once.
+    /// Counts how often the leader was found to have no connection. Each increment cuts redial delays short.
     pub(super) fn urgency(&self) -> u64 {
         self.urgency
     }
@@ -136,7 +130,6 @@ impl LeaderTracker {
         })
     }
 
-    /// The replicas that respond, in id order.
     pub(super) fn responding(&self) -> BTreeSet<NodeId> {
         self.states.values().filter_map(|state| state.responder).collect()
     }
@@ -151,8 +144,8 @@ impl LeaderTracker {
         if let Some(best_leader) = &self.best_leader {
             wanted.insert(best_leader.address.clone());
         }
-        let reached = self.any_advertised_responds();
-        let all_reached = !self.members.is_empty()
+        let any_member_responds = self.any_advertised_responds();
+        let all_members_respond = !self.members.is_empty()
             && self
                 .members
                 .iter()
@@ -161,16 +154,16 @@ impl LeaderTracker {
             let state = self.states.get(seed);
             let useful = match state.and_then(|state| state.responder) {
                 Some(node) => self.other_responding_address(node, seed).is_none(),
-                None => !all_reached && !state.is_some_and(|state| state.retired),
+                None => !all_members_respond && !state.is_some_and(|state| state.retired),
             };
-            if !reached || useful {
+            if !any_member_responds || useful {
                 wanted.insert(seed.clone());
             }
         }
         wanted
     }
 
-    /// One clause for each address, for an error message.
+    /// Describes the state of each address, for an error message.
     pub(super) fn describe(&self) -> String {
         let addresses: BTreeSet<&str> = self
             .states
@@ -255,7 +248,6 @@ impl LeaderTracker {
         }
     }
 
-    /// Whether any replica responds at its advertised address.
     fn any_advertised_responds(&self) -> bool {
         let mut members = self.members.iter();
         members.any(|member| self.responder_at(&member.client_address).is_some())

@@ -1,5 +1,4 @@
-//! Tests of `LeaderTracker`. A leader is "in doubt", and not used, once it disconnects or denies that it
-//! leads.
+//! Tests `LeaderTracker`. A leader is "in doubt", and not used, once it disconnects or denies that it leads.
 
 use super::*;
 
@@ -9,14 +8,14 @@ fn report_of(node: u64, term: u64, leader: Option<(u64, u64)>) -> ReplicaReport 
         cluster: Some(ClusterId(1)),
         node: NodeId(node),
         term: Term(term),
-        leader: leader.map(|(node, term)| leads(node, term)),
+        leader: leader.map(|(node, term)| leader_at(node, term)),
         members: (1..=3)
             .map(|node| member(node, &advertised_address(node)))
             .collect(),
     }
 }
 
-fn leads(node: u64, term: u64) -> Leader {
+fn leader_at(node: u64, term: u64) -> Leader {
     Leader {
         node: NodeId(node),
         address: advertised_address(node),
@@ -42,7 +41,7 @@ enum Event {
     Report(ReplicaReport),
     /// The connection to this node's address broke.
     Lost(u64),
-    /// A redirect.
+    /// A redirect that names the leader's node and term.
     Hint(u64, u64),
 }
 
@@ -62,7 +61,7 @@ fn tracker_after(steps: &[Event]) -> LeaderTracker {
         match step.clone() {
             Event::Report(report) => drop(tracker.on_report(&advertised_address(report.node.0), report)),
             Event::Lost(node) => tracker.on_lost(&advertised_address(node), "reset".to_owned()),
-            Event::Hint(node, term) => tracker.on_hint(leads(node, term)),
+            Event::Hint(node, term) => tracker.on_hint(leader_at(node, term)),
         }
     }
     tracker
@@ -71,7 +70,7 @@ fn tracker_after(steps: &[Event]) -> LeaderTracker {
 #[test]
 fn the_cached_leader_follows_reports_losses_and_redirects() {
     use Event::{Hint, Lost, Report};
-    // The expected leader's node and term, and the leader version.
+    // The expected leader's node and term, and the version, which counts how often a leader was accepted.
     type Case = (&'static str, Vec<Event>, Option<(u64, u64)>, u64);
     let cases: Vec<Case> = vec![
         ("no reports", vec![], None, 0),
@@ -96,7 +95,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
             2,
         ),
         (
-            "within a term the larger id came later",
+            "of two leaders in the same term, the larger node id wins",
             vec![leading(3, 5), leading(1, 5)],
             Some((3, 5)),
             1,
@@ -150,7 +149,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
             1,
         ),
         (
-            "the leader's report from an earlier term is no denial",
+            "a report that the leader sent in an earlier term causes no doubt",
             vec![following(2, 1, 6), Report(report_of(1, 5, None))],
             Some((1, 6)),
             1,
@@ -177,6 +176,7 @@ fn the_cached_leader_follows_reports_losses_and_redirects() {
 #[test]
 fn redialling_is_urgent_when_the_leader_has_no_connection() {
     use Event::{Hint, Lost, Report};
+    // The number is how often the tracker should ask for an immediate redial (its `urgency`).
     let cases: Vec<(&str, Vec<Event>, u64)> = vec![
         ("a leader that responds", vec![leading(1, 5)], 0),
         (
@@ -189,7 +189,7 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
             vec![following(2, 1, 5), Lost(1)],
             1,
         ),
-        ("a leader lost", vec![leading(1, 5), Lost(1), Lost(1)], 1),
+        ("the leader is lost", vec![leading(1, 5), Lost(1), Lost(1)], 1),
         ("a follower lost", vec![Report(report_of(2, 5, None)), Lost(2)], 0),
         (
             "a new leader that already responds",
@@ -230,23 +230,23 @@ fn only_the_first_cluster_that_responds_is_accepted() {
 
 #[test]
 fn members_come_from_the_leader_and_the_latest_term() {
-    let with = |mut report: ReplicaReport, address: &str| {
+    let with_member = |mut report: ReplicaReport, address: &str| {
         report.members = vec![member(7, address)];
         report
     };
     let mut tracker = tracker_after(&[]);
     let known = |tracker: &LeaderTracker| tracker.members().first().map(|m| m.client_address.clone());
-    tracker.on_report("n2:1", with(report_of(2, 5, Some((1, 5))), "follower:1"));
+    tracker.on_report("n2:1", with_member(report_of(2, 5, Some((1, 5))), "follower:1"));
     assert_eq!(known(&tracker).as_deref(), Some("follower:1"));
-    tracker.on_report("n1:1", with(report_of(1, 5, Some((1, 5))), "leader:1"));
+    tracker.on_report("n1:1", with_member(report_of(1, 5, Some((1, 5))), "leader:1"));
     assert_eq!(known(&tracker).as_deref(), Some("leader:1"));
-    tracker.on_report("n2:1", with(report_of(2, 5, Some((1, 5))), "late:1"));
+    tracker.on_report("n2:1", with_member(report_of(2, 5, Some((1, 5))), "late:1"));
     assert_eq!(
         known(&tracker).as_deref(),
         Some("leader:1"),
         "a follower may lag behind"
     );
-    tracker.on_report("n2:1", with(report_of(2, 6, None), "later:1"));
+    tracker.on_report("n2:1", with_member(report_of(2, 6, None), "later:1"));
     assert_eq!(known(&tracker).as_deref(), Some("later:1"));
     let mut empty = report_of(2, 7, None);
     empty.members.clear();

@@ -7,7 +7,7 @@ use quorate_api::v1;
 
 use super::item::{OnCompaction, WatchItem};
 
-/// What a watch has delivered so far.
+/// Records how far a watch has got in the initial state (a listing of all resources) or the later changes.
 #[derive(Debug)]
 pub(super) struct Cursor {
     kinds: Vec<i32>,
@@ -34,7 +34,6 @@ enum Phase {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// The items to deliver; there may be none.
     Items(Vec<WatchItem>),
     /// The replica cannot continue or sent an invalid message, so the watch must resume on another.
     ResumeElsewhere(String),
@@ -80,8 +79,7 @@ impl Cursor {
         }
     }
 
-    /// Handles a broken stream. A partly delivered state cannot be resumed, so the caller then gets a
-    /// `Reset`.
+    /// Handles a broken stream. Returns `Reset` if the initial state was partly delivered and must restart.
     pub(super) fn on_broken(&mut self) -> Option<WatchItem> {
         match &mut self.phase {
             Phase::State { delivered } if *delivered => {
@@ -113,11 +111,11 @@ impl Cursor {
                 if let Some(why) = order_violation(&message) {
                     return Step::ResumeElsewhere(why);
                 }
-                let mut fresh = message.events;
-                fresh.retain(|event| event.revision >= *next);
+                let mut unseen = message.events;
+                unseen.retain(|event| event.revision >= *next);
                 *next = (*next).max(message.revision.saturating_add(1));
                 Step::Items(with_synced(
-                    events(message.revision, fresh),
+                    events(message.revision, unseen),
                     first_synced,
                     message.revision,
                 ))
@@ -154,7 +152,7 @@ fn with_synced(events: Option<WatchItem>, synced: bool, revision: u64) -> Vec<Wa
     events.into_iter().chain(synced).collect()
 }
 
-/// Describes how a message of changes breaks the revision order, if it does.
+/// Describes how a message's events break the revision order, if it does.
 fn order_violation(message: &v1::WatchResponse) -> Option<String> {
     let revisions = || message.events.iter().map(|event| event.revision);
     if !revisions().is_sorted() {
@@ -215,7 +213,7 @@ mod tests {
     }
 
     fn describe_request(request: Option<v1::WatchRequest>) -> String {
-        request.map_or("over".to_owned(), |request| {
+        request.map_or("ended".to_owned(), |request| {
             if request.with_state {
                 "state".to_owned()
             } else {
@@ -224,14 +222,14 @@ mod tests {
         })
     }
 
-    fn from(from_revision: u64) -> v1::WatchRequest {
+    fn from_revision(from_revision: u64) -> v1::WatchRequest {
         v1::WatchRequest {
             from_revision,
             ..Default::default()
         }
     }
 
-    fn state() -> v1::WatchRequest {
+    fn with_state() -> v1::WatchRequest {
         v1::WatchRequest {
             with_state: true,
             ..Default::default()
@@ -241,6 +239,7 @@ mod tests {
     #[test]
     fn changes_are_delivered_once_and_in_order() {
         use OnCompaction::{End, Restart};
+        // The label, request, option and messages; then the expected steps and the request that resumes.
         type Case = (
             &'static str,
             v1::WatchRequest,
@@ -251,16 +250,16 @@ mod tests {
         );
         let cases: Vec<Case> = vec![
             (
-                "from a revision",
-                from(5),
+                "a watch starts at a given revision",
+                from_revision(5),
                 End,
                 vec![message(6, &[5, 6, 6], false)],
                 &["5,6,6"],
                 "from 7",
             ),
             (
-                "from now on",
-                from(0),
+                "a watch starts at the current revision",
+                from_revision(0),
                 End,
                 vec![message(41, &[], true)],
                 &["s41"],
@@ -268,7 +267,7 @@ mod tests {
             ),
             (
                 "the current revision is not known yet",
-                from(0),
+                from_revision(0),
                 End,
                 vec![],
                 &[],
@@ -276,7 +275,7 @@ mod tests {
             ),
             (
                 "events that another replica already delivered are skipped",
-                from(5),
+                from_revision(5),
                 End,
                 vec![
                     message(6, &[5, 6], false),
@@ -288,7 +287,7 @@ mod tests {
             ),
             (
                 "progress without events",
-                from(5),
+                from_revision(5),
                 End,
                 vec![message(9, &[], false)],
                 &[""],
@@ -296,7 +295,7 @@ mod tests {
             ),
             (
                 "a replica that is behind does not rewind the watch",
-                from(5),
+                from_revision(5),
                 End,
                 vec![message(9, &[9], false), message(6, &[6], false)],
                 &["9", ""],
@@ -304,7 +303,7 @@ mod tests {
             ),
             (
                 "events out of order",
-                from(5),
+                from_revision(5),
                 End,
                 vec![message(7, &[7, 6], false)],
                 &["!"],
@@ -312,15 +311,15 @@ mod tests {
             ),
             (
                 "an event after the message's revision",
-                from(5),
+                from_revision(5),
                 End,
                 vec![message(7, &[8], false)],
                 &["!"],
                 "from 5",
             ),
             (
-                "the state, then changes",
-                state(),
+                "the initial state is followed by changes",
+                with_state(),
                 End,
                 vec![
                     message(9, &[3, 1], false),
@@ -332,15 +331,15 @@ mod tests {
             ),
             (
                 "the history was compacted",
-                from(5),
+                from_revision(5),
                 End,
                 vec![cancelled(8), message(9, &[9], false)],
                 &["c8", ""],
-                "over",
+                "ended",
             ),
             (
                 "the history was compacted, and the watch restarts with the state",
-                from(5),
+                from_revision(5),
                 Restart,
                 vec![cancelled(8), message(9, &[2], true), message(9, &[9], false)],
                 &["r", "2 s9", ""],
@@ -348,7 +347,7 @@ mod tests {
             ),
             (
                 "cancelled for another reason",
-                from(5),
+                from_revision(5),
                 Restart,
                 vec![cancelled(0)],
                 &["!"],
@@ -356,7 +355,7 @@ mod tests {
             ),
             (
                 "the maximum revision does not overflow",
-                from(5),
+                from_revision(5),
                 End,
                 vec![message(u64::MAX, &[], false)],
                 &[""],
@@ -376,7 +375,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_state_restarts_with_a_reset() {
-        let mut cursor = Cursor::new(state(), OnCompaction::End);
+        let mut cursor = Cursor::new(with_state(), OnCompaction::End);
         assert_eq!(cursor.on_broken(), None, "nothing was delivered");
         cursor.apply(message(9, &[1], false));
         assert_eq!(cursor.on_broken(), Some(WatchItem::Reset));

@@ -27,14 +27,13 @@ pub use item::{OnCompaction, WatchItem};
 /// A stream of changes, each delivered once and in order. It resumes on another replica if its replica fails,
 /// and has no deadline. It ends after [`WatchItem::Compacted`] or an error. Fails with [`Error::Invalid`] or
 /// [`Error::Refused`] if the request cannot be served, [`Error::Protocol`] if a replica does not support
-/// watches, and [`Error::Unavailable`] if the client was closed. Each error ends the stream.
+/// watches, and [`Error::Unavailable`] if the client was closed.
 pub struct Watch(BoxStream<'static, Result<WatchItem, Error>>);
 
 impl Watch {
     pub(crate) fn new(handle: Handle, request: v1::WatchRequest, on_compaction: OnCompaction) -> Self {
         let driver = WatchDriver::new(&handle.core().topology, request, on_compaction);
-        // The handle keeps the client's tasks running while the watch exists. The driver is `None` after an
-        // error.
+        // The handle keeps the client's tasks running while the watch exists. An error drops the driver.
         let state = (handle, Some(driver));
         Self(
             stream::unfold(state, |(handle, driver)| async move {
@@ -70,8 +69,7 @@ pub(crate) struct WatchDriver {
     complete_at: Option<Instant>,
     /// The revision that a caller waits for.
     wanted_revision: u64,
-    /// The open stream has delivered a message.
-    has_received: bool,
+    got_message: bool,
 }
 
 impl WatchDriver {
@@ -83,7 +81,7 @@ impl WatchDriver {
             ready: VecDeque::new(),
             complete_at: None,
             wanted_revision: 0,
-            has_received: false,
+            got_message: false,
         }
     }
 
@@ -110,15 +108,15 @@ impl WatchDriver {
         })
     }
 
-    /// Whether the stream can be replaced without losing anything. A new stream must deliver a message first.
+    /// Whether the stream can be replaced safely: it has delivered a message and is past the initial state.
     pub(crate) fn can_reopen(&self) -> bool {
-        self.source.is_some() && self.has_received && self.revision().is_some()
+        self.source.is_some() && self.got_message && self.revision().is_some()
     }
 
-    /// Makes the next step open a new stream, on which the replica reports as soon as it reaches
+    /// Makes the next `advance` open a new stream, on which the replica reports as soon as it reaches
     /// `wanted_revision`.
     pub(crate) fn reopen(&mut self, wanted_revision: u64) {
-        (self.source, self.wanted_revision, self.has_received) = (None, wanted_revision, false);
+        (self.source, self.wanted_revision, self.got_message) = (None, wanted_revision, false);
     }
 
     /// All changes up to this revision were received. `None` before the first message, and while the state is
@@ -145,7 +143,7 @@ impl WatchDriver {
         {
             AttemptResult::Completed(Ok(stream)) => {
                 self.source = Some((route, stream.into_inner()));
-                self.has_received = false;
+                self.got_message = false;
                 Ok(())
             }
             AttemptResult::Completed(Err(status)) => self.handle_failure(&route, &status),
@@ -186,7 +184,7 @@ impl WatchDriver {
     }
 
     fn apply(&mut self, message: v1::WatchResponse) -> Step {
-        self.has_received = true;
+        self.got_message = true;
         let (revision, contact) = (message.revision, message.leader_contact_ms);
         let step = self.cursor.apply(message);
         // A replica that is behind the watch cannot show that the watch is up to date.

@@ -78,7 +78,7 @@ const CONCURRENCY_DEFAULT: usize = 16;
 ///             match segment.place {
 ///                 Place::Growing | Place::Leader => println!("loading {}", segment.id),
 ///                 Place::Node(node) => println!("{} is searched at {}", segment.id, node.address),
-///                 Place::Nobody => println!("{} is missed until a node has it", segment.id),
+///                 Place::Nobody => println!("{} is not loaded on any node yet", segment.id),
 ///             }
 ///         }
 ///         Ok(())
@@ -149,9 +149,8 @@ impl Worker {
         self.assignments.lost(key(work), why.into())
     }
 
-    /// Drains the worker, waits at most `within` for that to finish, and ends the session. Returns the number
-    /// of assignments that remained; they are reassigned without waiting for another worker to take over
-    /// first.
+    /// Hands the assignments over to other workers, waits at most `within` for that, and ends the session.
+    /// Returns the number of assignments that remained; these go unserved until they are reassigned.
     pub async fn drain(self, within: Duration) -> Result<usize, Error> {
         let mut states = self.states.clone();
         let ended = states.wait_for(|state| state.is_over());
@@ -230,7 +229,7 @@ impl WorkerBuilder {
     }
 
     /// Sets the handler that takes an assignment: it consumes a channel, loads a segment, or builds an index
-    /// and returns the result. When the content changes, it is called again with a higher generation and must
+    /// and returns the result. If the assignment changes, it runs again with a higher generation and must
     /// replace the assignment in place. If the assignment is revoked while the handler runs, its future is
     /// dropped and `on_revoke` cleans up. A handler that returns an error must clean up first.
     #[must_use]
@@ -292,7 +291,7 @@ impl WorkerBuilder {
             .session(self.worker, self.ttl)
             .with_assignments(Arc::clone(&assignments));
         let session = opening.open().await?;
-        let (states, state) = watch::channel(WorkerState::of(*session.state().borrow(), false));
+        let (states, state) = watch::channel(WorkerState::new(*session.state().borrow(), false));
         let runner = HandlerRunner {
             assignments: Arc::clone(&assignments),
             handlers: Arc::new(self.handlers),

@@ -1,5 +1,6 @@
 //! Runs a worker's handlers, with bounded concurrency.
 //!
+//! A "take" handler starts serving an assignment, and a "release" handler stops serving it.
 //! A handler's error or panic is reported as a failed assignment. All handlers stop when the session ends.
 
 use std::collections::BTreeMap;
@@ -16,9 +17,8 @@ use crate::assignments::{Action, ActionResult, Key, Shard, SharedAssignments, ke
 use crate::session::SessionState;
 
 /// The largest index result that fits into a report message.
-const BUILT_BYTES_MAX: usize = 512 * 1024;
+const INDEX_RESULT_BYTES_MAX: usize = 512 * 1024;
 
-/// The task that turns assignment changes into handler calls.
 pub(super) struct HandlerRunner {
     pub(super) assignments: Arc<SharedAssignments>,
     pub(super) handlers: Arc<Handlers>,
@@ -41,7 +41,7 @@ impl RunningHandlers {
         self.keys.len() - self.takes.len()
     }
 
-    fn ended(&mut self, ended: Result<(Id, ActionResult), JoinError>) -> Option<(Key, ActionResult)> {
+    fn on_exit(&mut self, ended: Result<(Id, ActionResult), JoinError>) -> Option<(Key, ActionResult)> {
         let (id, result) = match ended {
             Ok(ended) => ended,
             Err(error) if error.is_cancelled() => (error.id(), ActionResult::Interrupted),
@@ -65,7 +65,7 @@ impl HandlerRunner {
         let (mut draining, mut changed) = (false, false);
         loop {
             let state = *self.session.borrow_and_update();
-            let state = WorkerState::of(state, draining);
+            let state = WorkerState::new(state, draining);
             // Notify subscribers even if the session was disconnected too briefly for this loop to see.
             let changed_meanwhile = std::mem::take(&mut changed);
             self.states
@@ -84,12 +84,12 @@ impl HandlerRunner {
                     Err(_) => break,
                 },
                 Some(ended) = active.running.join_next_with_id() => {
-                    if let Some((key, result)) = active.ended(ended) {
+                    if let Some((key, result)) = active.on_exit(ended) {
                         self.assignments.on_result(key, result);
                     }
                 }
                 action = self.assignments.next_action(may_take, may_release) => self.begin(&mut active, action),
-                now = self.assignments.draining(draining) => draining = now,
+                is_draining = self.assignments.draining(draining) => draining = is_draining,
             }
         }
         active.running.shutdown().await;
@@ -148,7 +148,7 @@ async fn take(handlers: Arc<Handlers>, assignment: v1::Assignment, fence: Fence)
     let generation = assignment.generation;
     match (handlers.on_assign)(assignment, fence).await {
         Ok(Taken::Held) => ActionResult::Taken { generation },
-        Ok(Taken::Built(built)) if built.encoded_len() > BUILT_BYTES_MAX => {
+        Ok(Taken::Built(built)) if built.encoded_len() > INDEX_RESULT_BYTES_MAX => {
             ActionResult::Failed("the index has too many files to report".to_owned())
         }
         Ok(Taken::Built(built)) => ActionResult::Built(built),

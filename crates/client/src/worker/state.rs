@@ -25,7 +25,7 @@ pub enum WorkerState {
 }
 
 impl WorkerState {
-    pub(super) fn of(session: SessionState, draining: bool) -> Self {
+    pub(super) fn new(session: SessionState, draining: bool) -> Self {
         match session {
             SessionState::Connecting => Self::Connecting,
             SessionState::Ready if draining => Self::Draining,

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 /// The most writes in flight on one stream; the server accepts no more.
 pub(super) const IN_FLIGHT_MAX: usize = 1_024;
 
-/// Values by tag, in submission order.
 #[derive(Debug)]
 pub(super) struct InFlightWrites<T> {
     last_tag: u64,
@@ -45,8 +44,8 @@ impl<T> InFlightWrites<T> {
         self.by_tag.iter().map(|(tag, write)| (*tag, write))
     }
 
-    pub(super) fn retain(&mut self, wanted: impl Fn(&T) -> bool) {
-        self.by_tag.retain(|_, write| wanted(write));
+    pub(super) fn retain(&mut self, keep: impl Fn(&T) -> bool) {
+        self.by_tag.retain(|_, write| keep(write));
     }
 
     pub(super) fn is_empty(&self) -> bool {

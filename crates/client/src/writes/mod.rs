@@ -1,4 +1,4 @@
-//! Many writes in flight on one stream, at most [`IN_FLIGHT_MAX`].
+//! [`Writes`], which pipelines up to [`IN_FLIGHT_MAX`] writes on one gRPC stream.
 //!
 //! Each write is applied at most once and survives leader changes. Writes are sent in order, but a retry can
 //! change the order in which they are applied.
@@ -167,7 +167,7 @@ impl Writes {
     ) -> Result<oneshot::Receiver<Reply>, Error> {
         let failure = Failure::of(status);
         // Whether a copy other than the one that just failed may have been executed.
-        let in_doubt = queued.deliveries.unknown_count() > 1;
+        let may_have_executed = queued.deliveries.unknown_count() > 1;
         if !failure.may_be_executed() {
             queued.deliveries.record_not_executed();
         }
@@ -178,6 +178,7 @@ impl Writes {
             Failure::Redirected(_) | Failure::Lost => {
                 sleep(RETRY_AFTER.mul_f64(0.75 + entropy::random_fraction() / 2.0)).await;
             }
+            // The cluster evicted the client or this request's cached result, so a new request id is needed.
             Failure::ClientUnknown | Failure::RequestForgotten => {
                 if matches!(failure, Failure::ClientUnknown) {
                     self.handle
@@ -185,7 +186,7 @@ impl Writes {
                         .request_ids
                         .on_client_evicted(&queued.request_id);
                 }
-                if in_doubt {
+                if may_have_executed {
                     return Err(Error::Unavailable {
                         outcome: Outcome::Unknown,
                         why: format!("{name}: the cluster evicted this client while the write was in flight"),
@@ -198,7 +199,7 @@ impl Writes {
                 queued.request_id = self.handle.core().request_ids.next_id(deadline).await?;
             }
             Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
-                if in_doubt =>
+                if may_have_executed =>
             {
                 return Err(Error::Unavailable {
                     outcome: Outcome::Unknown,

@@ -22,7 +22,6 @@ use crate::topology::{LATE_AFTER, Route};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 use crate::write_request::streamed_with_id;
 
-/// A write with its request id and its slot in the stream.
 #[derive(Debug)]
 pub(super) struct QueuedWrite {
     pub(super) write: v1::write_request::Write,
@@ -34,7 +33,6 @@ pub(super) struct QueuedWrite {
     pub(super) _slot: OwnedSemaphorePermit,
 }
 
-/// A write that awaits its response.
 #[derive(Debug)]
 pub(super) struct Submission {
     pub(super) queued: QueuedWrite,
@@ -45,7 +43,7 @@ pub(super) struct Submission {
 /// The write, returned to its caller with the response or error.
 pub(super) type Reply = (QueuedWrite, Result<Answer, Status>);
 
-/// A write may have been executed if more copies were sent than were reported as not executed.
+/// Counts a write's attempts. It may have been executed if more were sent than were reported as not executed.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryCount {
     sent: AtomicU32,
@@ -68,10 +66,9 @@ impl DeliveryCount {
         }
     }
 
-    /// The number of copies that were sent and not reported as not executed.
+    /// The number of attempts that may have been executed.
     pub(super) fn unknown_count(&self) -> u32 {
-        // Load `not_executed` first. A copy is always counted as sent first, so a race can only make the
-        // result too high.
+        // Load `not_executed` first. `sent` is incremented earlier, so a race can only overestimate.
         let not_executed = self.not_executed.load(Ordering::Acquire);
         self.sent.load(Ordering::Acquire).saturating_sub(not_executed)
     }
@@ -86,13 +83,10 @@ pub(super) struct WriteSender {
     got_response: bool,
 }
 
-/// Why a stream ended.
-enum End {
+enum StreamEnd {
     /// All handles and pending writes were dropped.
     Abandoned,
-    /// The stream could not be opened.
     OpenFailed(Status),
-    /// The stream broke after it was opened.
     Broken(Status),
 }
 
@@ -116,13 +110,12 @@ impl WriteSender {
                 router.reset_backoff();
             }
             match result {
-                AttemptResult::Completed(End::Abandoned) | AttemptResult::Closed => return,
-                AttemptResult::Completed(End::OpenFailed(status)) => {
+                AttemptResult::Completed(StreamEnd::Abandoned) | AttemptResult::Closed => return,
+                AttemptResult::Completed(StreamEnd::OpenFailed(status)) => {
                     self.on_open_failed(&mut router, &route, &status).await
                 }
-                // Whatever the status says, the outcome of the writes in flight is unknown, so they are sent
-                // again.
-                AttemptResult::Completed(End::Broken(status)) => {
+                // Whatever the status says, the writes in flight have an unknown outcome and are resent.
+                AttemptResult::Completed(StreamEnd::Broken(status)) => {
                     self.reroute(Failure::of(&status), &mut router, &route).await;
                 }
                 AttemptResult::Superseded => {}
@@ -154,7 +147,7 @@ impl WriteSender {
     }
 
     /// Opens one stream and serves it until it ends.
-    async fn serve(&mut self, route: &Route) -> End {
+    async fn serve(&mut self, route: &Route) -> StreamEnd {
         // The channel holds all writes that can be in flight, so sending never waits.
         let (requests, outgoing) = mpsc::channel(IN_FLIGHT_MAX);
         for (tag, submission) in self.in_flight.all() {
@@ -164,7 +157,7 @@ impl WriteSender {
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
         let mut responses = match client.write(ReceiverStream::new(outgoing)).await {
             Ok(responses) => responses.into_inner(),
-            Err(status) => return End::OpenFailed(status),
+            Err(status) => return StreamEnd::OpenFailed(status),
         };
         let late = sleep(LATE_AFTER);
         tokio::pin!(late);
@@ -175,12 +168,12 @@ impl WriteSender {
                     Ok(Some(response)) => if let Some(end) = self.on_response(response) {
                         return end;
                     },
-                    Ok(None) => return End::Broken(Status::unavailable("the write stream was closed")),
-                    Err(status) => return End::Broken(status),
+                    Ok(None) => return StreamEnd::Broken(Status::unavailable("the write stream was closed")),
+                    Err(status) => return StreamEnd::Broken(status),
                 },
                 submission = self.submissions.recv() => {
                     let Some(submission) = submission else {
-                        return End::Abandoned;
+                        return StreamEnd::Abandoned;
                     };
                     let tag = self.in_flight.add(submission);
                     if let Some(submission) = self.in_flight.get(tag) {
@@ -206,7 +199,7 @@ impl WriteSender {
     }
 
     /// Passes a response to its caller. A redirect applies to the whole stream, and ends it.
-    fn on_response(&mut self, response: v1::WriteResponse) -> Option<End> {
+    fn on_response(&mut self, response: v1::WriteResponse) -> Option<StreamEnd> {
         use v1::write_response::Answer::Error;
         let tag = response.tag;
         let result = match response.answer {
@@ -221,7 +214,7 @@ impl WriteSender {
             if let Some(submission) = self.in_flight.get(tag) {
                 submission.queued.deliveries.record_not_executed();
             }
-            return Some(End::Broken(status.clone()));
+            return Some(StreamEnd::Broken(status.clone()));
         }
         match self.in_flight.take(tag) {
             // If the caller has given up, the send fails and the write is dropped.
@@ -245,6 +238,7 @@ impl WriteSender {
                 self.reroute(failure, router, route).await;
             }
             Failure::Lost => router.failed(route),
+            // `Foreign`: the server lacks the method or sent an undecodable response.
             Failure::Foreign(_) if !route.is_leader => router.failed(route),
             Failure::ClientUnknown | Failure::RequestForgotten | Failure::Final(_) | Failure::Foreign(_) => {
                 // The error applies to every write, and each caller decides whether to retry.

@@ -1,4 +1,4 @@
-//! Each write is executed at most once.
+//! Tests that a write is executed at most once. A request id is a registered client id and a sequence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::assertions::assert_unavailable;
-use crate::cluster::{Cluster, database, ids, sequences, spawn_allocate};
+use crate::cluster::{Cluster, alloc_ids, database, sequences, spawn_allocate};
 use crate::model::{not_leader, rejected};
 use crate::replica::Rule;
 
-fn lost() -> Status {
+fn response_lost() -> Status {
     Status::unavailable("the connection broke after the write was executed")
 }
 
@@ -22,7 +22,10 @@ async fn a_write_whose_response_is_lost_is_retried_with_the_same_request_id() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 1..11);
-    cluster[1].script([Rule::ExecuteThenFail(lost()), Rule::ExecuteThenFail(lost())]);
+    cluster[1].script([
+        Rule::ExecuteThenFail(response_lost()),
+        Rule::ExecuteThenFail(response_lost()),
+    ]);
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 11..21);
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 21..31);
     let model = cluster.model();
@@ -62,7 +65,7 @@ async fn when_the_registering_caller_times_out_the_next_caller_registers() {
 #[tokio::test(start_paused = true)]
 async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
     let cluster = Cluster::three().await;
-    cluster.model().answers_max = 8;
+    cluster.model().result_cache_size = 8;
     let client = cluster.client();
     // The first write hangs, so the client's `floor` (its lowest pending sequence number) cannot advance.
     cluster[1].script([Rule::Hang]);
@@ -133,7 +136,7 @@ async fn an_evicted_client_does_not_retry_a_write_that_may_have_been_executed() 
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     cluster[1].script([
-        Rule::ExecuteThenFail(lost()),
+        Rule::ExecuteThenFail(response_lost()),
         Rule::Fail(rejected(v1::Reason::ClientUnknown)),
     ]);
     let error = client
@@ -165,7 +168,7 @@ async fn concurrent_writes_of_an_evicted_client_register_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_evicted_request_id_is_replaced_only_if_the_write_was_not_executed() {
+async fn a_request_id_rejected_as_too_old_is_replaced_only_if_the_write_was_not_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster[1].script([Rule::Fail(rejected(v1::Reason::RequestForgotten))]);
@@ -173,7 +176,7 @@ async fn an_evicted_request_id_is_replaced_only_if_the_write_was_not_executed() 
     assert_eq!(sequences(cluster.model()), [2], "the retry used a new id");
 
     let forgotten = Rule::Fail(rejected(v1::Reason::RequestForgotten));
-    cluster[1].script([Rule::ExecuteThenFail(lost()), forgotten]);
+    cluster[1].script([Rule::ExecuteThenFail(response_lost()), forgotten]);
     let error = client
         .ids()
         .allocate(1)
@@ -183,7 +186,7 @@ async fn an_evicted_request_id_is_replaced_only_if_the_write_was_not_executed() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
+async fn repeated_client_unknown_rejections_become_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster[1].script((0..50).map(|_| Rule::Fail(rejected(v1::Reason::ClientUnknown))));
@@ -191,7 +194,7 @@ async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
         .ids()
         .allocate(1)
         .await
-        .expect_err("every registration is rejected");
+        .expect_err("every attempt is rejected");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
     assert!(cluster[1].rules_left() > 40);
 }
@@ -205,7 +208,7 @@ async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed()
     for (from, to, streamed) in [(1, 2, false), (2, 3, true)] {
         cluster[from].script([Rule::ExecuteThenHang]);
         let call = tokio::spawn({
-            let (request, ids, writes) = (ids(1), client.ids(), writes.clone());
+            let (request, ids, writes) = (alloc_ids(1), client.ids(), writes.clone());
             async move {
                 if streamed {
                     writes.send(request).await.expect("sent").await.map(drop)

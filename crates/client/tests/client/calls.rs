@@ -1,4 +1,4 @@
-//! Unary calls: responses, rejections, and the errors that retries cannot hide.
+//! Tests unary calls: responses, rejections, and the errors that retries cannot hide.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ async fn rejections_are_returned_at_once_with_their_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_does_not_know_the_call_is_a_protocol_error_at_once() {
+async fn an_unimplemented_method_fails_at_once_with_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -161,7 +161,7 @@ async fn transient_failures_of_any_code_do_not_reach_the_caller() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tried() {
+async fn the_error_for_an_unreachable_leader_lists_the_attempts() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -191,7 +191,7 @@ async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tr
 }
 
 #[tokio::test(start_paused = true)]
-async fn listings_cross_pages_and_a_change_of_leader() {
+async fn a_paged_listing_continues_after_a_leader_change() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().collections = ["a", "b", "c", "d", "e"].map(str::to_owned).into();
@@ -227,7 +227,7 @@ async fn status_goes_to_the_named_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_whose_response_is_lost_succeeds_when_the_leader_changes() {
+async fn a_leadership_transfer_whose_response_is_lost_succeeds_when_the_leader_changes() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -253,7 +253,7 @@ async fn a_transfer_whose_response_is_lost_succeeds_when_the_leader_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_is_not_retried_at_another_replica_that_took_over() {
+async fn a_leadership_transfer_is_not_retried_at_another_replica_that_took_over() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -271,7 +271,7 @@ async fn a_transfer_is_not_retried_at_another_replica_that_took_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_whose_response_is_lost_is_retried_at_the_same_leader() {
+async fn a_leadership_transfer_whose_response_is_lost_is_retried_at_the_same_leader() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");

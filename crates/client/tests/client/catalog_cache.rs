@@ -1,4 +1,4 @@
-//! The catalog cache when the cluster falls silent or has compacted its history.
+//! Tests the client's catalog cache, fed by a watch, when the cluster falls silent or compacts its history.
 
 use std::time::Duration;
 
@@ -65,6 +65,7 @@ async fn a_stale_catalog_reports_its_age_and_recovers() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().history = vec![collection(5, "books")];
+    // `reached(n)` waits until the cache has applied revision n.
     let catalog = client.catalog();
     assert!(lookup_error(&catalog).contains("refresh it first"));
     assert_eq!((catalog.status().revision, catalog.status().age), (0, None));

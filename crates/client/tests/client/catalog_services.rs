@@ -29,7 +29,7 @@ macro_rules! root {
                 self.run(|model| Ok(v1::HasCollectionResponse { exists: exists(model), position: None })).await
             }
 
-            /// Returns two rows per page, whatever the request asks for.
+            /// Returns two collections per page, whatever the request asks for.
             async fn list_collections(
                 &self,
                 request: Request<v1::ListCollectionsRequest>,

@@ -1,7 +1,7 @@
-//! Injects random faults under all kinds of call at once. Each run is determined by its seed.
+//! Injects random faults while writes, a watch and a session run. Each run is determined by its seed.
 //!
-//! The checks: an acknowledged write was executed once, one reported as not executed was not, and one with an
-//! unknown outcome at most once. A watch sees every change once and in order, and a session keeps its epoch.
+//! Checks: an acknowledged write ran once, a write reported as not executed never ran, and any other write
+//! ran at most once. A watch sees every change once and in order, and a session keeps its epoch.
 //! After the faults stop, everything works again.
 
 use std::collections::BTreeSet;
@@ -21,10 +21,9 @@ use crate::cluster::{Cluster, database};
 use crate::model::{address, not_leader, overloaded};
 use crate::replica::Rule;
 
-/// The number of runs, unless `QUORATE_SEEDS` sets another.
-const SEEDS: u64 = 24;
+const DEFAULT_RUNS: u64 = 24;
 const WRITERS: usize = 12;
-const FAULTS_FOR: Duration = Duration::from_secs(20);
+const FAULT_PERIOD: Duration = Duration::from_secs(20);
 
 /// A run's request ids (client, sequence, lowest pending sequence) and counts, for comparison between runs.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,16 +39,16 @@ fn random_below(n: u64) -> u64 {
     entropy::random_u64() % n
 }
 
-fn ms(least: u64, most: u64) -> Duration {
+fn random_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + random_below(most - least))
 }
 
-/// Injects faults until the time is over, and then leaves a healthy cluster. Returns the number of faults.
-async fn faults(cluster: &Cluster) -> usize {
-    let until = Instant::now() + FAULTS_FOR;
+/// Injects faults for `FAULT_PERIOD`, and then heals the cluster. Returns the number of faults.
+async fn inject_faults(cluster: &Cluster) -> usize {
+    let until = Instant::now() + FAULT_PERIOD;
     let (mut leader, mut term, mut count) = (1, 1, 0);
     while Instant::now() < until {
-        sleep(ms(20, 800)).await;
+        sleep(random_ms(20, 800)).await;
         count += 1;
         let other = 1 + (leader + random_below(2)) % 3;
         match random_below(8) {
@@ -59,12 +58,12 @@ async fn faults(cluster: &Cluster) -> usize {
                 for node in (1..=3).filter(|node| *node != dead) {
                     cluster[node].set_leader(term, None);
                 }
-                sleep(ms(1, 1_500)).await;
+                sleep(random_ms(1, 1_500)).await;
                 (leader, term) = (other, term + 1);
                 for node in (1..=3).filter(|node| *node != dead) {
                     cluster[node].set_leader(term, Some(leader));
                 }
-                sleep(ms(1, 2_000)).await;
+                sleep(random_ms(1, 2_000)).await;
                 cluster[dead].set_leader(term, Some(leader));
                 cluster.restart(dead).await;
             }
@@ -73,18 +72,18 @@ async fn faults(cluster: &Cluster) -> usize {
                 cluster.elect(leader, term);
             }
             4 => {
-                // The leader's host falls silent and the others elect a new leader. It then returns, still as
-                // the old leader.
+                // The leader's host falls silent and the others elect a new leader. The host then returns,
+                // still believing that it leads.
                 cluster.network.freeze(&address(leader), true);
-                sleep(ms(300, 1_500)).await;
+                sleep(random_ms(300, 1_500)).await;
                 let silent = leader;
                 (leader, term) = (other, term + 1);
                 for node in (1..=3).filter(|node| *node != silent) {
                     cluster[node].set_leader(term, Some(leader));
                 }
-                sleep(ms(1, 4_000)).await;
+                sleep(random_ms(1, 4_000)).await;
                 cluster.network.freeze(&address(silent), false);
-                sleep(ms(1, 100)).await;
+                sleep(random_ms(1, 100)).await;
                 cluster[silent].set_leader(term, Some(leader));
             }
             5 => cluster.network.cut(&address(1 + random_below(3))),
@@ -108,18 +107,18 @@ async fn faults(cluster: &Cluster) -> usize {
     count
 }
 
-/// Creates its own databases until the time is over. Returns each name with its outcome.
+/// Creates uniquely named databases during the fault period. Returns each name with its outcome.
 async fn writer(client: Client, writer: usize, streamed: bool) -> Vec<(String, Result<(), Outcome>)> {
-    let until = Instant::now() + FAULTS_FOR;
+    let until = Instant::now() + FAULT_PERIOD;
     let writes = streamed.then(|| client.writes());
     let mut done = Vec::new();
     while Instant::now() < until {
         let name = format!("w{writer}-{}", done.len());
         // Some writes time out before the election ends or another replica is tried, so they are never sent.
         let call_timeout = if random_below(8) == 0 {
-            ms(1, 5)
+            random_ms(1, 5)
         } else {
-            ms(5, 2_000)
+            random_ms(5, 2_000)
         };
         let client = client.with_deadline(call_timeout);
         let created = match &writes {
@@ -135,7 +134,7 @@ async fn writer(client: Client, writer: usize, streamed: bool) -> Vec<(String, R
             Err(error) => panic!("{name}: {error}"),
         };
         done.push((name, outcome));
-        sleep(ms(1, 60)).await;
+        sleep(random_ms(1, 60)).await;
     }
     done
 }
@@ -159,9 +158,9 @@ async fn watcher(client: Client, cluster: Arc<Cluster>) {
             }],
             ..Default::default()
         });
-        sleep(ms(1, 300)).await;
+        sleep(random_ms(1, 300)).await;
         // The model does not push to open watches, so new revisions appear only on a new stream.
-        if let Ok(item) = timeout(ms(1, 50), watch.next()).await {
+        if let Ok(item) = timeout(random_ms(1, 50), watch.next()).await {
             check_order(item, &mut seen, revision);
         }
     }
@@ -204,7 +203,7 @@ async fn run() -> Trace {
     let writers = (0..WRITERS).map(|n| tokio::spawn(writer(client.clone(), n, n % 3 == 0)));
     let writers: Vec<_> = writers.collect();
     let watching = tokio::spawn(watcher(client.clone(), Arc::clone(&cluster)));
-    let count = faults(&cluster).await;
+    let count = inject_faults(&cluster).await;
 
     let (mut acknowledged, mut not_executed, mut unknown) = (0, 0, 0);
     let mut names = BTreeSet::new();
@@ -277,7 +276,7 @@ fn random_faults_violate_no_guarantee() {
     let configured = std::env::var("QUORATE_SEEDS")
         .ok()
         .and_then(|seeds| seeds.parse().ok());
-    for seed in 0..configured.unwrap_or(SEEDS) {
+    for seed in 0..configured.unwrap_or(DEFAULT_RUNS) {
         let trace = run_with(seed);
         acknowledged += trace.acknowledged;
         not_executed += trace.not_executed;
@@ -289,15 +288,15 @@ fn random_faults_violate_no_guarantee() {
     assert!(faults > 100 && acknowledged > 1_000 && not_executed > 10 && unknown > 10);
 }
 
-/// The variable that passes the seed to the child process; see [`traced`].
-const TRACED: &str = "QUORATE_TRACED_SEED";
+/// The variable that passes the seed to the child process; see [`trace_in_child`].
+const SEED_VARIABLE: &str = "QUORATE_TRACED_SEED";
 
 /// Returns the trace of a run in a child process whose clocks are frozen. HTTP/2 discards a reset stream
 /// after one second of system time, so on a slow machine two runs would otherwise differ.
-fn traced(seed: u64) -> String {
+fn trace_in_child(seed: u64) -> String {
     let output = Command::new(std::env::current_exe().expect("this program has a path"))
         .args(["--exact", "chaos::a_run_is_a_function_of_its_seed", "--nocapture"])
-        .env(TRACED, seed.to_string())
+        .env(SEED_VARIABLE, seed.to_string())
         .output()
         .expect("this program starts again");
     assert!(
@@ -314,11 +313,11 @@ fn traced(seed: u64) -> String {
 
 #[test]
 fn a_run_is_a_function_of_its_seed() {
-    if let Ok(seed) = std::env::var(TRACED) {
+    if let Ok(seed) = std::env::var(SEED_VARIABLE) {
         clock::set(Duration::from_secs(1));
         println!("{:?}", run_with(seed.parse().expect("a number")));
         return;
     }
-    assert_eq!(traced(7), traced(7));
+    assert_eq!(trace_in_child(7), trace_in_child(7));
     assert_ne!(run_with(7).arrived, run_with(8).arrived);
 }

@@ -17,10 +17,10 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Replicas 1 to `nodes`, none of which leads.
+    /// Starts replicas 1 to `nodes`, none of which leads.
     pub(crate) async fn leaderless(nodes: u64) -> Self {
         let model = Arc::new(Mutex::new(Model::default()));
-        model.lock().unwrap().answers_max = 1024;
+        model.lock().unwrap().result_cache_size = 1024;
         let network = MemoryNetwork::default();
         let replicas: Vec<Replica> = (1..=nodes)
             .map(|node| Replica::new(node, nodes, Arc::clone(&model)))
@@ -35,14 +35,14 @@ impl Cluster {
         }
     }
 
-    /// Three replicas; the first leads in term 1.
+    /// Starts three replicas; the first leads in term 1.
     pub(crate) async fn three() -> Self {
         let cluster = Self::leaderless(3).await;
         cluster.elect(1, 1);
         cluster
     }
 
-    /// All replicas agree that `leader` leads in `term`.
+    /// Makes all replicas report that `leader` leads in `term`.
     pub(crate) fn elect(&self, leader: u64, term: u64) {
         // The leader knows first, as in Raft.
         self[leader].set_leader(term, Some(leader));
@@ -81,10 +81,10 @@ impl Cluster {
     }
 
     pub(crate) fn client(&self) -> Client {
-        self.client_of(&[1, 2, 3])
+        self.client_with_seeds(&[1, 2, 3])
     }
 
-    pub(crate) fn client_of(&self, seeds: &[u64]) -> Client {
+    pub(crate) fn client_with_seeds(&self, seeds: &[u64]) -> Client {
         let seeds = seeds.iter().map(|node| address(*node));
         Client::builder(seeds)
             .network(Arc::new(self.network.clone()))
@@ -124,11 +124,10 @@ pub(crate) fn has_collection(name: &str) -> v1::HasCollectionRequest {
     }
 }
 
-pub(crate) fn ids(count: u64) -> v1::AllocIdRequest {
+pub(crate) fn alloc_ids(count: u64) -> v1::AllocIdRequest {
     v1::AllocIdRequest { request: None, count }
 }
 
-/// A write that the model supports.
 pub(crate) fn database(name: &str) -> v1::CreateDatabaseRequest {
     v1::CreateDatabaseRequest {
         name: name.to_owned(),

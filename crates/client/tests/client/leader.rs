@@ -1,4 +1,4 @@
-//! Finding the leader, and following it from one replica to the next.
+//! Tests how the client finds the leader and follows leader changes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use crate::assertions::{AT_ONCE, assert_unavailable, assert_within};
-use crate::cluster::{Cluster, has_collection, ids, leader_lost, spawn_allocate};
+use crate::cluster::{Cluster, alloc_ids, has_collection, leader_lost, spawn_allocate};
 use crate::model::{address, hint, not_leader};
 use crate::replica::Rule;
 
@@ -16,7 +16,7 @@ use crate::replica::Rule;
 async fn any_one_seed_leads_to_the_leader_and_all_members() {
     let cluster = Cluster::three().await;
     for seed in 1..=3 {
-        let client = cluster.client_of(&[seed]);
+        let client = cluster.client_with_seeds(&[seed]);
         let leader = client.ready().await.expect("a leader");
         assert_eq!(
             (leader.node, leader.term.0, leader.address),
@@ -75,12 +75,12 @@ async fn a_redirect_to_an_unknown_replica_is_followed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_was_dead_for_long_is_dialled_at_once() {
+async fn a_long_dead_replica_is_dialled_at_once_when_it_becomes_leader() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for _ in 0..5 {
-        // A replica that has long been dead is dialled at most once a second.
+        // Keep replica 3 down until the client's reconnect delay has grown to its maximum.
         cluster.kill(3);
         sleep(Duration::from_secs(60)).await;
         cluster.restart(3).await;
@@ -104,7 +104,7 @@ async fn a_leader_that_was_dead_for_long_is_dialled_at_once() {
 async fn a_leader_that_breaks_every_connection_is_not_dialled_in_a_loop() {
     let cluster = Cluster::leaderless(1).await;
     cluster.elect(1, 1);
-    let client = cluster.client_of(&[1]);
+    let client = cluster.client_with_seeds(&[1]);
     let until = Instant::now() + Duration::from_secs(20);
     while Instant::now() < until {
         let mut leader = client.leader();
@@ -120,7 +120,7 @@ async fn a_leader_that_breaks_every_connection_is_not_dialled_in_a_loop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_whose_topology_falls_silent_is_not_trusted() {
+async fn a_leader_that_stops_sending_topology_reports_is_disconnected() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -249,12 +249,13 @@ async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
     let writes = client.writes();
     client.ids().allocate(1).await.expect("allocated");
     for node in 1..=3 {
-        cluster[node].slow_topology(true);
+        cluster[node].delay_topology_reports(true);
     }
-    // The dead leader's connection stays open, as if it were the last of thousands to close.
+    // Ordinary topology reports now lag by a second, and the dead leader's connection stays open. The late
+    // responses must make the client probe another replica for the new leader.
     cluster[1].script([Rule::Hang, Rule::Hang]);
     let call = spawn_allocate(&client, 1);
-    let write = writes.send(ids(1)).await.expect("sent");
+    let write = writes.send(alloc_ids(1)).await.expect("sent");
     sleep(Duration::from_millis(8)).await;
     assert_eq!(cluster[1].rules_left(), 0, "both calls hang at the old leader");
     let started = Instant::now();
@@ -271,7 +272,7 @@ async fn late_responses_reveal_each_new_leader_early_across_many_elections() {
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for node in 1..=3 {
-        cluster[node].slow_topology(true);
+        cluster[node].delay_topology_reports(true);
     }
     for term in 2..30 {
         let (dead, next) = (1 + (term - 2) % 3, 1 + (term - 1) % 3);

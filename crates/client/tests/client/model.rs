@@ -14,15 +14,14 @@ pub(crate) struct Model {
     clients: BTreeMap<Vec<u8>, ClientRecord>,
     /// Client and sequence of each execution, in order.
     pub(crate) executed: Vec<(Vec<u8>, u64)>,
-    /// How often a database of that name was created.
+    /// How often each database name was created.
     pub(crate) created: BTreeMap<String, u32>,
     /// All request ids that arrived, executed or not.
     pub(crate) arrived: Vec<v1::RequestId>,
     /// The most results that were cached for one client at any time.
     pub(crate) cached_results_max: usize,
-    /// How many results the cluster promises to cache for each client.
-    pub(crate) answers_max: u32,
-    ids: u64,
+    pub(crate) result_cache_size: u32,
+    last_allocated_id: u64,
     /// Epochs of the live sessions, by id.
     pub(crate) sessions: BTreeMap<u64, u64>,
     pub(crate) sessions_opened: u64,
@@ -79,9 +78,9 @@ impl Model {
         }
         let result = match op {
             WriteOp::Ids(count) => {
-                self.ids += count;
+                self.last_allocated_id += count;
                 WriteResult::Ids(v1::AllocIdResponse {
-                    first: self.ids - count + 1,
+                    first: self.last_allocated_id - count + 1,
                     count: *count,
                 })
             }

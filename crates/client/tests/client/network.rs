@@ -1,5 +1,4 @@
-//! An in-memory network, whose connections can be cut and frozen and whose addresses can refuse or fail to
-//! resolve.
+//! An in-memory network for tests, which can cut, freeze or refuse the connections to an address.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -54,7 +53,6 @@ impl MemoryNetwork {
         self.0.lock().unwrap()[address].dials
     }
 
-    /// Connections that are established now.
     pub(crate) fn connections(&self) -> usize {
         let mut endpoints = self.0.lock().unwrap();
         let open = endpoints.values_mut().map(|endpoint| {
@@ -67,7 +65,7 @@ impl MemoryNetwork {
 
 impl Network for MemoryNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        let message = format!("{address} has no address: this network knows names only");
+        let message = format!("{address} cannot be resolved: the in-memory network has no IP addresses");
         Box::pin(async { Err(io::Error::other(message)) })
     }
 

@@ -1,4 +1,4 @@
-//! Scripted replicas: real gRPC servers of `quorate.v1` over the model.
+//! Scripted replicas: real gRPC servers of `quorate.v1` that share one in-memory `Model` as their state.
 //!
 //! Each replica has its own view of the leader, and can be scripted to mishandle its next requests.
 
@@ -31,22 +31,19 @@ pub(crate) enum Rule {
     Hang,
 }
 
-/// One replica. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Replica {
     node: u64,
     model: Arc<Mutex<Model>>,
     topology: watch::Sender<v1::Topology>,
     rules: Arc<Mutex<VecDeque<Rule>>>,
-    /// The replica does not repeat its topology report.
-    quiet: watch::Sender<bool>,
+    no_repeats: watch::Sender<bool>,
     /// Topology changes arrive a second late, except on high-priority (`hurried`) streams.
     slow_topology: watch::Sender<bool>,
     stream_rejections: Arc<Mutex<VecDeque<Status>>>,
     /// Keepalives get no response.
-    mute: watch::Sender<bool>,
-    /// How long opening a session takes.
-    delay: watch::Sender<Duration>,
+    is_muted: watch::Sender<bool>,
+    session_open_delay: watch::Sender<Duration>,
     watches: Arc<Mutex<usize>>,
 }
 
@@ -70,11 +67,11 @@ impl Replica {
             model,
             topology: watch::Sender::new(topology),
             rules: Arc::default(),
-            quiet: watch::Sender::new(false),
+            no_repeats: watch::Sender::new(false),
             slow_topology: watch::Sender::new(false),
             stream_rejections: Arc::default(),
-            mute: watch::Sender::new(false),
-            delay: watch::Sender::default(),
+            is_muted: watch::Sender::new(false),
+            session_open_delay: watch::Sender::default(),
             watches: Arc::default(),
         }
     }
@@ -103,7 +100,7 @@ impl Replica {
         });
     }
 
-    /// Queues rules for the next requests.
+    /// Queues one rule for each of the next requests.
     pub(crate) fn script(&self, rules: impl IntoIterator<Item = Rule>) {
         self.rules.lock().unwrap().extend(rules);
     }
@@ -123,26 +120,23 @@ impl Replica {
         }
     }
 
-    pub(crate) fn ignore_keepalives(&self, mute: bool) {
-        self.mute.send_replace(mute);
+    pub(crate) fn ignore_keepalives(&self, is_muted: bool) {
+        self.is_muted.send_replace(is_muted);
     }
 
-    /// Delays the opening of sessions from now on.
-    pub(crate) fn delay(&self, delay: Duration) {
-        self.delay.send_replace(delay);
+    pub(crate) fn delay_session_opening(&self, delay: Duration) {
+        self.session_open_delay.send_replace(delay);
     }
 
     pub(crate) fn reject_next_stream(&self, status: Status) {
         self.stream_rejections.lock().unwrap().push_back(status);
     }
 
-    /// Sets whether the replica reports the topology only when it changes.
-    pub(crate) fn stop_repeating_reports(&self, quiet: bool) {
-        self.quiet.send_replace(quiet);
+    pub(crate) fn stop_repeating_reports(&self, no_repeats: bool) {
+        self.no_repeats.send_replace(no_repeats);
     }
 
-    /// Sets whether only `hurried` topology streams get changes at once.
-    pub(crate) fn slow_topology(&self, slow_topology: bool) {
+    pub(crate) fn delay_topology_reports(&self, slow_topology: bool) {
         self.slow_topology.send_replace(slow_topology);
     }
 
@@ -169,6 +163,7 @@ impl Replica {
         }
     }
 
+    /// Serves one request by calling `act`, subject to the next scripted rule.
     pub(crate) async fn run<T>(
         &self,
         act: impl FnOnce(&mut Model) -> Result<T, Status>,
@@ -225,7 +220,7 @@ impl v1::clients_server::Clients for Replica {
         self.admit().await?;
         let mut model = self.model();
         model.register(&request.into_inner().client_id);
-        let answers_max = model.answers_max;
+        let answers_max = model.result_cache_size;
         Ok(Response::new(v1::RegisterResponse {
             answers_max,
             idle_ms: 3_600_000,
@@ -257,13 +252,13 @@ impl v1::cluster_server::Cluster for Replica {
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
         let is_low_priority = !request.get_ref().hurried;
         let topology = self.topology.subscribe();
-        // The topology report is repeated every five seconds, as a real replica does.
+        // The topology report is repeated every five seconds, the longest interval that the API allows.
         let every = Duration::from_secs(5);
-        let (quiet, slow_topology) = (self.quiet.subscribe(), self.slow_topology.subscribe());
+        let (no_repeats, slow_topology) = (self.no_repeats.subscribe(), self.slow_topology.subscribe());
         let repeated = stream::unfold((topology, true), move |(mut topology, first)| {
-            let (quiet, slow_topology) = (quiet.clone(), slow_topology.clone());
+            let (no_repeats, slow_topology) = (no_repeats.clone(), slow_topology.clone());
             async move {
-                while !first && timeout(every, topology.changed()).await.is_err() && *quiet.borrow() {}
+                while !first && timeout(every, topology.changed()).await.is_err() && *no_repeats.borrow() {}
                 if !first && is_low_priority && *slow_topology.borrow() {
                     sleep(Duration::from_secs(1)).await;
                 }
@@ -314,7 +309,7 @@ impl v1::sessions_server::Sessions for Replica {
         else {
             return Err(Status::invalid_argument("the first message must be Open"));
         };
-        let delay = *self.delay.borrow();
+        let delay = *self.session_open_delay.borrow();
         sleep(delay).await;
         let opened = self
             .run(|model| {
@@ -361,7 +356,7 @@ impl v1::sessions_server::Sessions for Replica {
             let response = match input {
                 Input::Request(Ok(v1::AttachRequest {
                     kind: Some(RequestKind::KeepAlive(_)),
-                })) => (!*replica.mute.borrow()).then_some(ResponseKind::KeptAlive(v1::KeptAlive {
+                })) => (!*replica.is_muted.borrow()).then_some(ResponseKind::KeptAlive(v1::KeptAlive {
                     ttl_ms,
                     resume_within_ms: 0,
                 })),

@@ -1,4 +1,4 @@
-//! Seeds that are invalid, unreachable or not replicas of this cluster. Some tests use real TCP.
+//! Tests seed addresses that are invalid, unreachable or not replicas of this cluster. Some use real TCP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,10 +41,10 @@ async fn invalid_seeds_are_rejected_at_once() {
 async fn one_good_seed_among_bad_ones_is_enough() {
     let cluster = Cluster::three().await;
     // The bad seeds: one accepts and never responds, one does not resolve, and one is not valid in a URI.
-    let mut mute = cluster.network.listen("mute:1").await.expect("listening");
+    let mut silent = cluster.network.listen("mute:1").await.expect("listening");
     tokio::spawn(async move {
         let mut held = Vec::new();
-        while let Ok(stream) = mute.accept().await {
+        while let Ok(stream) = silent.accept().await {
             held.push(stream);
         }
     });
@@ -90,11 +90,11 @@ async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again()
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_of_another_cluster_are_not_asked() {
+async fn a_seed_of_another_cluster_is_named_in_errors() {
     let cluster = Cluster::three().await;
     let listener = cluster.network.listen("other:1").await.expect("listening");
     let server = tonic::transport::Server::builder()
-        .add_service(v1::cluster_server::ClusterServer::new(Foreign))
+        .add_service(v1::cluster_server::ClusterServer::new(OtherClusterReplica))
         .serve_with_incoming(quorate_host::incoming(listener));
     tokio::spawn(server);
     let client = client_with(&cluster, &["q1:2379"]);
@@ -118,11 +118,10 @@ async fn replicas_of_another_cluster_are_not_asked() {
     );
 }
 
-/// A replica of another cluster.
-struct Foreign;
+struct OtherClusterReplica;
 
 #[tonic::async_trait]
-impl v1::cluster_server::Cluster for Foreign {
+impl v1::cluster_server::Cluster for OtherClusterReplica {
     type WatchTopologyStream = futures_util::stream::BoxStream<'static, Result<v1::Topology, tonic::Status>>;
 
     async fn watch_topology(
@@ -157,7 +156,7 @@ impl v1::cluster_server::Cluster for Foreign {
 
 /// Over TCP: another program at the address responds to everything with garbage.
 #[tokio::test]
-async fn garbage_on_the_port_harms_nothing() {
+async fn a_seed_that_responds_with_garbage_is_named_in_the_error() {
     let mut listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
     let seed = listener.local_address().expect("an address");
     tokio::spawn(async move {
@@ -170,8 +169,8 @@ async fn garbage_on_the_port_harms_nothing() {
             let Ok(mut stream) = listener.accept().await else {
                 return;
             };
-            let mut some = [0; 24];
-            let _ = stream.read(&mut some).await;
+            let mut preface = [0; 24];
+            let _ = stream.read(&mut preface).await;
             let _ = stream.write_all(response).await;
             let _ = stream.shutdown().await;
         }

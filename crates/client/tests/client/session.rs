@@ -1,4 +1,4 @@
-//! Sessions across changes of leader.
+//! Tests worker sessions across leader changes. A fenced session is one that the cluster has ended.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn open(client: &Client) -> Session {
     client.session(worker(), TTL).open().await.expect("opened")
 }
 
-async fn until(session: &Session, wanted: impl Fn(&SessionState) -> bool) -> SessionState {
+async fn wait_for(session: &Session, wanted: impl Fn(&SessionState) -> bool) -> SessionState {
     let mut states = session.state();
     let state = states.wait_for(wanted).await;
     *state.expect("the keepalive task is running")
@@ -61,7 +61,7 @@ async fn a_change_of_leader_loses_no_session() {
     let (id, epoch) = (session.id(), session.epoch());
     cluster.kill(1);
     let died = Instant::now();
-    let jeopardy = until(&session, in_jeopardy).await;
+    let jeopardy = wait_for(&session, in_jeopardy).await;
     let SessionState::Jeopardy { since } = jeopardy else {
         unreachable!()
     };
@@ -69,7 +69,7 @@ async fn a_change_of_leader_loses_no_session() {
     sleep(Duration::from_millis(300)).await;
     cluster.elect(2, 2);
     let elected = Instant::now();
-    until(&session, |state| *state == SessionState::Ready).await;
+    wait_for(&session, |state| *state == SessionState::Ready).await;
     assert_within(elected, Duration::from_millis(200));
     assert_eq!((session.id(), session.epoch()), (id, epoch));
     assert_eq!(cluster.model().sessions.len(), 1, "no second session was opened");
@@ -81,8 +81,8 @@ async fn a_leadership_transfer_moves_the_session() {
     let client = cluster.client();
     let session = open(&client).await;
     cluster.elect(3, 2);
-    until(&session, in_jeopardy).await;
-    until(&session, |state| *state == SessionState::Ready).await;
+    wait_for(&session, in_jeopardy).await;
+    wait_for(&session, |state| *state == SessionState::Ready).await;
     sleep(TTL * 3).await;
     assert_eq!(*session.state().borrow(), SessionState::Ready);
 }
@@ -103,7 +103,7 @@ async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
         "the last confirmed TTL has run out"
     );
     cluster.restart_all().await;
-    until(&session, |state| *state == SessionState::Ready).await;
+    wait_for(&session, |state| *state == SessionState::Ready).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,7 +114,7 @@ async fn a_session_that_the_cluster_has_ended_is_fenced() {
         let session = open(&client).await;
         cluster[1].script([Rule::Fail(rejected(reason))]);
         cluster.network.cut(&address(1));
-        until(&session, |state| *state == SessionState::Fenced).await;
+        wait_for(&session, |state| *state == SessionState::Fenced).await;
         sleep(TTL).await;
         assert_eq!(
             *session.state().borrow(),
@@ -132,7 +132,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
     let session = open(&client).await;
     let opened = Instant::now();
     cluster[1].ignore_keepalives(true);
-    let SessionState::Jeopardy { since } = until(&session, in_jeopardy).await else {
+    let SessionState::Jeopardy { since } = wait_for(&session, in_jeopardy).await else {
         unreachable!()
     };
     assert_eq!(
@@ -146,7 +146,7 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
         "the session must always have a stream, or the leader would consider the worker dead"
     );
     cluster[1].ignore_keepalives(false);
-    until(&session, |state| *state == SessionState::Ready).await;
+    wait_for(&session, |state| *state == SessionState::Ready).await;
     sleep(Duration::from_millis(10)).await;
     let model = cluster.model();
     assert_eq!(
@@ -160,14 +160,14 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
 async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].delay(Duration::from_secs(9));
+    cluster[1].delay_session_opening(Duration::from_secs(9));
     let session = open(&client).await;
     assert_eq!(cluster.model().sessions_opened, 1);
     cluster[1].ignore_keepalives(true);
-    until(&session, in_jeopardy).await;
+    wait_for(&session, in_jeopardy).await;
     cluster[1].ignore_keepalives(false);
     let started = Instant::now();
-    until(&session, |state| *state == SessionState::Ready).await;
+    wait_for(&session, |state| *state == SessionState::Ready).await;
     assert!(
         started.elapsed() >= Duration::from_secs(9),
         "{:?}",
@@ -185,8 +185,8 @@ async fn the_client_switches_from_an_unresponsive_leader() {
     sleep(Duration::from_secs(1)).await;
     cluster[2].set_leader(2, Some(2));
     cluster[3].set_leader(2, Some(2));
-    until(&session, in_jeopardy).await;
-    until(&session, |state| *state == SessionState::Ready).await;
+    wait_for(&session, in_jeopardy).await;
+    wait_for(&session, |state| *state == SessionState::Ready).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,7 +201,7 @@ async fn closing_ends_the_session_in_the_cluster_even_from_jeopardy() {
 
     let session = open(&client).await;
     cluster.kill(1);
-    until(&session, in_jeopardy).await;
+    wait_for(&session, in_jeopardy).await;
     let closing = tokio::spawn(session.close());
     sleep(Duration::from_secs(1)).await;
     cluster.elect(2, 2);

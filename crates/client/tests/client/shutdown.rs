@@ -6,7 +6,7 @@ use quorate_client::{Error, OnCompaction, Outcome, SessionState, v1};
 use tokio::time::{Instant, sleep};
 
 use crate::assertions::assert_unavailable;
-use crate::cluster::{Cluster, ids, spawn_allocate};
+use crate::cluster::{Cluster, alloc_ids, spawn_allocate};
 use crate::model::overloaded;
 use crate::replica::Rule;
 
@@ -22,12 +22,12 @@ async fn no_connections(cluster: &Cluster) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_the_last_handle_ends_everything() {
+async fn dropping_the_last_handle_closes_all_connections() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     let writes = client.writes();
-    drop(writes.send(ids(1)).await.expect("sent"));
+    drop(writes.send(alloc_ids(1)).await.expect("sent"));
     let session = client
         .session(v1::Worker::default(), Duration::from_secs(3))
         .open()
@@ -47,24 +47,24 @@ async fn dropping_the_last_handle_ends_everything() {
 
 /// The other tests run on one thread, where races between threads cannot occur.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn clients_come_and_go_on_many_threads() {
+async fn clients_can_be_created_used_and_closed_on_many_threads() {
     let cluster = std::sync::Arc::new(Cluster::three().await);
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..200_u64 {
         let cluster = std::sync::Arc::clone(&cluster);
         tasks.spawn(async move {
-            let client = cluster.client_of(&[1 + n % 3]);
+            let client = cluster.client_with_seeds(&[1 + n % 3]);
             let leader = client.ready().await.expect("a leader");
             assert_eq!(leader.term.0, 1);
             let (writes, allocator) = (client.writes(), client.ids());
             let written = async {
-                let pending = writes.send(ids(1)).await.expect("sent");
+                let pending = writes.send(alloc_ids(1)).await.expect("sent");
                 pending.await.expect("allocated").first
             };
-            let (one, two) = tokio::join!(allocator.allocate(1), written);
-            let one = one.expect("allocated").start;
+            let (unary_id, streamed_id) = tokio::join!(allocator.allocate(1), written);
+            let unary_id = unary_id.expect("allocated").start;
             client.close().await;
-            [one, two]
+            [unary_id, streamed_id]
         });
     }
     let mut allocated: Vec<u64> = tasks.join_all().await.into_iter().flatten().collect();
@@ -90,7 +90,7 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     let writes = client.writes();
     // A write that is backing off for a long time must not delay the close.
     cluster[1].script([Rule::Fail(overloaded(u32::MAX))]);
-    let _backing_off = writes.send(ids(1)).await.expect("sent");
+    let _backing_off = writes.send(alloc_ids(1)).await.expect("sent");
     sleep(Duration::from_millis(100)).await;
     let started = Instant::now();
     client.close().await;
@@ -105,7 +105,7 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     let error = other.ids().allocate(1).await.expect_err("closed");
     assert_eq!(error.to_string(), "the client was closed; nothing was executed");
     assert!(other.ready().await.is_err());
-    let sent = writes.send(ids(1)).await;
+    let sent = writes.send(alloc_ids(1)).await;
     assert!(matches!(sent, Err(Error::Unavailable { .. })));
     assert!(no_connections(&cluster).await);
 }

@@ -1,4 +1,4 @@
-//! Watches across replica failures.
+//! Tests that watches continue across replica failures and compaction.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn change(revision: u64) -> v1::WatchResponse {
     }
 }
 
-fn from(from_revision: u64) -> v1::WatchRequest {
+fn from_revision(from_revision: u64) -> v1::WatchRequest {
     v1::WatchRequest {
         from_revision,
         ..Default::default()
@@ -60,7 +60,7 @@ async fn a_watch_resumes_at_another_replica_without_gap_or_repetition() {
     let client = cluster.client();
     client.ready().await.expect("a leader");
     cluster.model().history = (1..=5).map(change).collect();
-    let mut watch = client.watch(from(2), OnCompaction::End);
+    let mut watch = client.watch(from_revision(2), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 5).await, [2, 3, 4, 5]);
 
     let first = kill_serving_replica(&cluster, [0; 3]);
@@ -75,11 +75,11 @@ async fn a_watch_resumes_at_another_replica_without_gap_or_repetition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_outlives_the_whole_cluster() {
+async fn a_watch_resumes_after_the_whole_cluster_restarts() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().history = vec![change(1)];
-    let mut watch = client.watch(from(1), OnCompaction::End);
+    let mut watch = client.watch(from_revision(1), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 1).await, [1]);
     cluster.kill_all();
     assert!(
@@ -98,7 +98,7 @@ async fn a_watch_switches_from_an_unresponsive_replica() {
     client.ready().await.expect("a leader");
     sleep(Duration::from_secs(1)).await;
     cluster.model().history = vec![change(1)];
-    let mut watch = client.watch(from(1), OnCompaction::End);
+    let mut watch = client.watch(from_revision(1), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 1).await, [1]);
     let silent = (1..=3)
         .find(|node| cluster[*node].watches() > 0)
@@ -114,7 +114,7 @@ async fn a_watch_switches_from_a_replica_whose_topology_stream_falls_silent() {
     let client = cluster.client();
     client.ready().await.expect("a leader");
     cluster.model().history = vec![change(1)];
-    let mut watch = client.watch(from(1), OnCompaction::End);
+    let mut watch = client.watch(from_revision(1), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 1).await, [1]);
     cluster.model().history.push(change(2));
     // The connection stays open, but the replica sends no more topology reports.
@@ -130,7 +130,7 @@ async fn a_watch_on_a_compacted_revision_ends() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().compacted_below = 40;
-    let mut watch = client.watch(from(7), OnCompaction::End);
+    let mut watch = client.watch(from_revision(7), OnCompaction::End);
     let item = watch.next().await.expect("an item").expect("no error");
     assert_eq!(item, WatchItem::Compacted { floor: 40 });
     assert!(watch.next().await.is_none());
@@ -147,7 +147,7 @@ async fn a_watch_on_a_compacted_revision_restarts_if_configured_to() {
         (state.revision, state.synced) = (45, true);
         model.history = vec![state, change(46)];
     }
-    let mut watch = client.watch(from(7), OnCompaction::Restart);
+    let mut watch = client.watch(from_revision(7), OnCompaction::Restart);
     assert_eq!(revisions(&mut watch, 46).await, [0, 3, 46]);
 }
 
@@ -174,7 +174,7 @@ async fn a_watch_resets_if_its_initial_state_is_interrupted() {
 async fn a_closed_client_ends_its_watches() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    let mut watch = client.watch(from(0), OnCompaction::End);
+    let mut watch = client.watch(from_revision(0), OnCompaction::End);
     let watching = tokio::spawn(async move { (watch.next().await, watch.next().await) });
     sleep(Duration::from_secs(1)).await;
     client.close().await;

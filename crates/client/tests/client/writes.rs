@@ -1,4 +1,4 @@
-//! The write stream.
+//! Tests `Writes`, which pipelines many writes on one stream and applies each at most once.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::assertions::{assert_unavailable, assert_within};
-use crate::cluster::{Cluster, database, ids, leader_lost, sequences};
+use crate::cluster::{Cluster, alloc_ids, database, leader_lost, sequences};
 use crate::model::{address, hint, not_leader, overloaded, rejected};
 use crate::replica::Rule;
 
@@ -21,7 +21,7 @@ async fn write<W: DeduplicatedWrite>(writes: &Writes, write: W) -> Result<W::Ans
 async fn allocate(writes: &Writes, count: usize) -> Vec<u64> {
     let mut responses = Vec::new();
     for _ in 0..count {
-        responses.push(writes.send(ids(1)).await.expect("sent"));
+        responses.push(writes.send(alloc_ids(1)).await.expect("sent"));
     }
     let responses = join_all(responses).await;
     responses
@@ -76,7 +76,7 @@ async fn the_client_switches_from_an_unresponsive_leader_once_a_new_leader_is_kn
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script([Rule::ExecuteThenHang]);
-    let response = writes.send(ids(1)).await.expect("sent");
+    let response = writes.send(alloc_ids(1)).await.expect("sent");
     cluster[1].script_consumed().await;
     cluster.elect(2, 2);
     let started = Instant::now();
@@ -120,7 +120,7 @@ async fn writes_in_a_stream_fail_and_are_retried_individually() {
     let rejected = write(&writes, database("taken")).await.expect_err("name in use");
     assert_eq!(rejected.reason(), Some(v1::Reason::DatabaseExists));
     let unknown = v1::DropAliasRequest::default();
-    let error = write(&writes, unknown).await.expect_err("not in the model");
+    let error = write(&writes, unknown).await.expect_err("unimplemented");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
 }
 
@@ -136,7 +136,9 @@ async fn an_evicted_client_retries_only_writes_that_were_not_executed() {
 
     let unknown = Rule::Fail(rejected(v1::Reason::ClientUnknown));
     cluster[1].script([Rule::ExecuteThenFail(Status::unavailable("?")), unknown]);
-    let error = write(&writes, ids(1)).await.expect_err("the outcome is unknown");
+    let error = write(&writes, alloc_ids(1))
+        .await
+        .expect_err("the outcome is unknown");
     assert_unavailable(&error, Outcome::Unknown);
     assert_eq!(cluster.model().executed.len(), 7);
 }
@@ -148,9 +150,9 @@ async fn deadlines_apply_to_writes_in_a_stream() {
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script([Rule::ExecuteThenHang]);
-    let stuck = writes.send(ids(1)).await.expect("sent");
-    let behind = writes.send(ids(1)).await.expect("sent");
-    for response in [stuck, behind] {
+    let stuck = writes.send(alloc_ids(1)).await.expect("sent");
+    let queued = writes.send(alloc_ids(1)).await.expect("sent");
+    for response in [stuck, queued] {
         let error = response.await.expect_err("stuck");
         assert_unavailable(&error, Outcome::Unknown);
     }
@@ -160,7 +162,7 @@ async fn deadlines_apply_to_writes_in_a_stream() {
 
     cluster.kill_all();
     leader_lost(&client).await;
-    let error = write(&writes, ids(1)).await.expect_err("no cluster");
+    let error = write(&writes, alloc_ids(1)).await.expect_err("no cluster");
     assert_unavailable(&error, Outcome::NotExecuted);
 }
 
@@ -171,7 +173,7 @@ async fn a_write_that_was_only_redirected_was_not_executed() {
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script((0..50).map(|_| Rule::Fail(not_leader(None))));
-    let error = write(&writes, ids(1)).await.expect_err("always redirected");
+    let error = write(&writes, alloc_ids(1)).await.expect_err("always redirected");
     assert_unavailable(&error, Outcome::NotExecuted);
     assert_eq!(cluster.model().executed.len(), 1);
 }
@@ -184,7 +186,7 @@ async fn sending_waits_when_too_many_writes_are_in_flight() {
     allocate(&writes, 1).await;
     cluster[1].script([Rule::Hang]);
     let mut sent = Vec::new();
-    while let Ok(response) = timeout(Duration::from_millis(500), writes.send(ids(1))).await {
+    while let Ok(response) = timeout(Duration::from_millis(500), writes.send(alloc_ids(1))).await {
         sent.push(response.expect("sent"));
     }
     assert_eq!(
@@ -204,7 +206,7 @@ async fn pending_writes_complete_after_the_handle_is_dropped() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
-    let response = writes.send(ids(1)).await.expect("sent");
+    let response = writes.send(alloc_ids(1)).await.expect("sent");
     drop((writes, client));
     assert_eq!(response.await.expect("a response").first, 1);
 }
@@ -215,15 +217,14 @@ async fn an_error_in_opening_the_stream_reaches_all_its_writes() {
     let client = cluster.client();
     let writes = client.writes();
     cluster[1].reject_next_stream(Status::unimplemented("another version"));
-    let error = write(&writes, ids(1)).await.expect_err("not opened");
+    let error = write(&writes, alloc_ids(1)).await.expect_err("not opened");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
 
-    // The stream is rejected because the client is unknown, so the client registers again and takes a new
-    // request id.
+    // The stream is rejected because the client is unknown, so the client registers again.
     cluster[1].reject_next_stream(rejected(v1::Reason::ClientUnknown));
     let short_deadline = client.with_deadline(Duration::from_secs(1)).writes();
     cluster[1].script([Rule::ExecuteThenHang]);
-    let error = write(&short_deadline, ids(1)).await.expect_err("hangs");
+    let error = write(&short_deadline, alloc_ids(1)).await.expect_err("hangs");
     assert_unavailable(&error, Outcome::Unknown);
     assert_eq!(
         sequences(cluster.model()),
@@ -233,13 +234,13 @@ async fn an_error_in_opening_the_stream_reaches_all_its_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
+async fn repeated_client_unknown_rejections_become_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster[1].script((0..50).map(|_| Rule::Fail(rejected(v1::Reason::ClientUnknown))));
-    let error = write(&client.writes(), ids(1))
+    let error = write(&client.writes(), alloc_ids(1))
         .await
-        .expect_err("every registration is rejected");
+        .expect_err("every attempt is rejected");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
     assert!(cluster[1].rules_left() > 40);
 }

@@ -42,7 +42,7 @@ pub(super) fn nearest(flags: &Flags, warnings: &mut Vec<String>) -> RawSettings 
     values
 }
 
-/// A retention that is too long turns compaction off, so that no history is compacted too early.
+/// Replaces an out-of-range retention. One that is too long becomes "off", so no history is lost too early.
 fn retention(flags: &Flags) -> Option<&'static str> {
     let text = flags.value("auto-compaction-retention")?;
     if flags

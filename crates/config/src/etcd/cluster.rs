@@ -36,13 +36,13 @@ pub struct Cluster {
     pub replicas: Vec<MemberConfig>,
     /// The member never forms a new cluster.
     pub joins: bool,
-    /// Where it accepts peers.
+    /// The listen addresses for peers.
     pub peers: Vec<String>,
-    /// Where it accepts clients with TLS.
+    /// The listen addresses for clients with TLS.
     pub https_clients: Vec<String>,
-    /// Where it accepts clients without TLS.
+    /// The listen addresses for clients without TLS.
     pub http_clients: Vec<String>,
-    /// Where it serves metrics, probes and the console.
+    /// The listen addresses for metrics, probes and the console.
     pub metrics: Vec<String>,
     pub(super) peers_use_https: bool,
     /// Only this host can connect to the peer port.
@@ -78,8 +78,7 @@ impl Url {
         self.host.is_empty() || self.ip().is_some_and(|ip| ip.is_unspecified())
     }
 
-    /// Whether only this host can connect to it.
-    fn is_local(&self) -> bool {
+    fn is_local_or_wildcard(&self) -> bool {
         self.is_wildcard() || self.host == LOCALHOST || self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
@@ -96,7 +95,7 @@ impl Url {
         }
     }
 
-    /// This listen URL as an advertised one, with `host` in place of a wildcard.
+    /// Converts a listen URL to an advertised URL, with `host` in place of a wildcard.
     fn advertised(&self, host: &str) -> Self {
         let host = if self.is_wildcard() { host } else { &self.host };
         Self {
@@ -110,9 +109,10 @@ fn urls(text: &str) -> Result<Vec<Url>, String> {
     entries(text)?.into_iter().map(Url::parse).collect()
 }
 
-/// The URL that represents a member. It does not depend on the order, so all members choose the same.
+/// Picks one of a member's URLs, preferably a non-local one. List order is ignored, so all members agree.
 fn preferred<'a>(urls: impl IntoIterator<Item = &'a Url>) -> Option<&'a Url> {
-    urls.into_iter().min_by_key(|url| (url.is_local(), *url))
+    urls.into_iter()
+        .min_by_key(|url| (url.is_local_or_wildcard(), *url))
 }
 
 fn listen_addresses<'a>(urls: impl IntoIterator<Item = &'a Url>) -> Vec<String> {
@@ -171,10 +171,10 @@ fn members(
     let advertised = flags.parse("initial-advertise-peer-urls", urls)?;
     let own = advertised.clone();
     let own = own.unwrap_or_else(|| listen.iter().map(|url| url.advertised(LOCALHOST)).collect());
-    let alone = Members::from([(name.clone(), own)]);
+    let only_self = Members::from([(name.clone(), own)]);
     let members = flags
         .parse("initial-cluster", initial_cluster)?
-        .unwrap_or_else(|| alone.clone());
+        .unwrap_or_else(|| only_self.clone());
     let checked = check_listed(&members, name, advertised.as_deref())
         .and_then(|()| check_scheme(members.values().flatten(), listen[0].is_https));
     match checked {
@@ -182,7 +182,7 @@ fn members(
         // As in etcd, a restart takes the members from the data directory.
         Err(why) if has_data => {
             warnings.push(format!("using the members in the data directory, because {why}"));
-            Ok((alone, false))
+            Ok((only_self, false))
         }
         Err(why) => Err(why),
     }
@@ -220,11 +220,11 @@ pub fn restored_cluster(
     Ok((name.to_string(), entries.collect::<Vec<_>>().join(",")))
 }
 
-/// The URL at which clients reach this member: an https one if it has TLS, because a cluster has one scheme.
+/// The URL at which clients reach this member: https if it has any TLS listener, as a cluster has one scheme.
 fn client_url(flags: &Flags, listen: &[Url], peer: &Url, warnings: &mut Vec<String>) -> Result<Url, String> {
     let is_https = listen.iter().any(|url| url.is_https);
     let advertised = flags.parse("advertise-client-urls", urls)?;
-    let is_list = advertised.as_ref().is_some_and(|urls| urls.len() > 1);
+    let has_several = advertised.as_ref().is_some_and(|urls| urls.len() > 1);
     let advertised =
         advertised.unwrap_or_else(|| listen.iter().map(|url| url.advertised(&peer.host)).collect());
     let Some(url) = preferred(advertised.iter().filter(|url| url.is_https == is_https)) else {
@@ -233,7 +233,7 @@ fn client_url(flags: &Flags, listen: &[Url], peer: &Url, warnings: &mut Vec<Stri
             "--advertise-client-urls needs an {scheme} URL, to match --listen-client-urls"
         ));
     };
-    if is_list {
+    if has_several {
         let address = url.address();
         warnings.push(format!("a member has one client URL; advertising only {address}"));
     }
@@ -280,7 +280,7 @@ impl Cluster {
                 "--initial-cluster-state is existing, but --initial-cluster names no other member".to_owned(),
             );
         }
-        // A restart forms no cluster, so its list may have any length, like a joining member's list.
+        // Treat a restart with too many members for a new cluster as a join, which allows any number.
         let joins = is_existing || !can_form || has_data && replicas.len() > INITIAL_MEMBERS_MAX;
         if !joins && !has_data && replicas.len().is_multiple_of(2) {
             let (count, fewer) = (replicas.len(), replicas.len() - 1);
@@ -305,7 +305,9 @@ impl Cluster {
             replicas,
             joins,
             peers_use_https,
-            peers_are_local: peers.iter().all(|url| url.is_local() && !url.is_wildcard()),
+            peers_are_local: peers
+                .iter()
+                .all(|url| url.is_local_or_wildcard() && !url.is_wildcard()),
             peers: listen_addresses(&peers),
             https_clients: listen_addresses(clients.iter().filter(|url| url.is_https)),
             http_clients: listen_addresses(clients.iter().filter(|url| !url.is_https)),

@@ -41,7 +41,6 @@ impl FlagValue {
 }
 
 impl Flags {
-    /// Sets a flag, replacing an earlier value.
     pub(super) fn set(&mut self, flag: Flag, value: &str, origin: String) -> Result<(), String> {
         let value = value.trim().to_owned();
         let mut entry = FlagValue { flag, value, origin };
@@ -83,7 +82,7 @@ impl Flags {
         self.0.values()
     }
 
-    /// Adds the variables. As in etcd, setting both a flag and its variable is an error.
+    /// Adds the flags set by `ETCD_*` variables. As in etcd, setting a flag both ways is an error.
     pub(super) fn with_variables(mut self, variables: Self) -> Result<Self, String> {
         for (name, variable) in variables.0 {
             if let Some(flag) = self.0.get(name) {
@@ -154,7 +153,6 @@ fn unknown_flag(name: &str) -> String {
     }
 }
 
-/// Reads the variables, and adds a warning for each unknown one.
 pub(super) fn read_variables(environment: &Environment, warnings: &mut Vec<String>) -> Result<Flags, String> {
     let (mut flags, mut known) = (Flags::default(), Vec::new());
     for flag in table::flags() {

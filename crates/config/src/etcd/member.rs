@@ -23,7 +23,7 @@ const TLS_SETTINGS: [&str; 4] = ["tls-cert", "tls-key", "tls-ca", "tls-client-ca
 /// The configuration of a replica that is started like an etcd member.
 #[derive(Debug)]
 pub struct Member {
-    /// etcd's `--name`, made valid.
+    /// etcd's `--name`, converted to a valid member name.
     pub name: MemberName,
     /// All settings other than the name, the cluster and TLS.
     pub settings: Settings,
@@ -39,7 +39,7 @@ pub struct Member {
 
 impl Member {
     /// Merges `flags`, the `ETCD_*` variables in `environment` and the YAML file that they name. `QUORATE_*`
-    /// variables set what those do not.
+    /// variables have the lowest precedence.
     pub fn read(flags: Flags, environment: &[(OsString, OsString)]) -> Result<Self, String> {
         let etcd = Environment::with_prefix(VARIABLE_PREFIX, environment.iter().cloned());
         let quorate = Environment::new(environment.iter().cloned());
@@ -90,7 +90,8 @@ impl Member {
     }
 }
 
-/// As in etcd, a file replaces all flags and variables. Unlike in etcd, dropping a security flag is an error.
+/// Merges flags and variables. As in etcd, a config file replaces both. Unlike in etcd, it is an error if a
+/// security flag would be lost that way.
 fn merge(flags: Flags, variables: Flags, warnings: &mut Vec<String>) -> Result<Flags, String> {
     let Some(path) = flags.value("config-file").or(variables.value("config-file")) else {
         return flags.with_variables(variables);

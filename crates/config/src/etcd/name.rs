@@ -3,8 +3,8 @@
 use quorate_types::MemberName;
 use quorate_types::limits::MEMBER_NAME_BYTES_MAX;
 
-/// The name itself if it is valid. Otherwise its first valid characters and a hash of all of it, so that every member
-/// derives the same name. Data directories store the result, so this function must not change.
+/// Returns `text` if it is a valid name, and otherwise its valid characters followed by its FNV-1a hash.
+/// Every member derives the same name, and data directories store it, so this function must not change.
 pub(super) fn member_name(text: &str) -> MemberName {
     MemberName::new(text).unwrap_or_else(|_| {
         let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {

@@ -1,4 +1,4 @@
-//! What each flag of etcd 3.4 to 3.7 means here. Flags, variables, file keys and the help all come from this table.
+//! How Quorate handles each flag of etcd 3.4 to 3.7. Variables, file keys and the help use this table too.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ type Convert = fn(&str) -> Result<Option<String>, String>;
 pub(super) enum Handling {
     /// Becomes this setting of `serve`.
     Setting(&'static str, Convert),
-    /// Read by another module, with this meaning.
+    /// Another module interprets the flag; the text is its help.
     Mapped(&'static str),
     /// Has no effect, for this reason, which is logged.
     Ignored(&'static str),
-    /// Fails the start for this reason, unless the value is one of these, which match what Quorate does anyway.
+    /// Startup fails with this reason, unless the flag has a listed value, which matches Quorate's behaviour.
     Rejected(&'static str, &'static [&'static str]),
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Row {
 pub(super) struct Flag {
     pub(super) name: &'static str,
     pub(super) is_boolean: bool,
-    /// A security flag must take effect or fail the start, wherever it is given.
+    /// A security flag must take effect or make startup fail, wherever it is given.
     pub(super) is_security: bool,
     pub(super) handling: &'static Handling,
 }
@@ -206,7 +206,7 @@ fn snapshot_count(value: &str) -> Result<Option<String>, String> {
     Ok((count > 0).then(|| count.clamp(10, ENTRIES_MAX).to_string()))
 }
 
-/// A timeout above etcd's default is a sign of a slow network or disk.
+/// Selects the slowest timing profile if the timeout exceeds etcd's default, a sign of a slow network or disk.
 fn profile(value: &str) -> Result<Option<String>, String> {
     let milliseconds = whole_number(value).ok_or("expected a number of milliseconds")?;
     Ok((milliseconds > 1_000).then(|| "region".to_owned()))

@@ -12,7 +12,7 @@ use crate::settings::Settings;
 const THREE_MEMBERS: &str = "--name a --initial-cluster a=http://h:2380,b=http://h:2381,c=http://h:2382";
 const HTTPS: &str = "--listen-client-urls https://h:1 --cert-file c --key-file k";
 
-/// Arguments that start with `ETCD_` or `QUORATE_` are variables.
+/// Parses a command line. Words that start with `ETCD_` or `QUORATE_` become environment variables.
 fn read(line: &str) -> Result<Member, String> {
     let is_variable = |text: &&str| text.starts_with("ETCD_") || text.starts_with("QUORATE_");
     let (variables, flags): (Vec<_>, Vec<_>) = line.split_whitespace().partition(is_variable);
@@ -149,7 +149,7 @@ fn urls_become_replicas_and_local_addresses() {
 }
 
 #[test]
-fn every_list_that_etcdctl_prints_is_accepted() {
+fn unnamed_members_in_the_initial_cluster_are_skipped() {
     let line = "--name c --initial-cluster-state existing --initial-cluster a=http://a:1,=http://b:1,c=http://c:1,=http://d:1";
     let member = read(line).unwrap();
     assert_eq!(replicas(&member), ["a a:1 ", "c c:1 localhost:2379"]);
@@ -207,7 +207,7 @@ fn every_name_becomes_a_distinct_valid_name() {
 }
 
 #[test]
-fn the_flags_of_etcdutl_become_a_list_whose_peer_port_is_the_liveness_port() {
+fn etcdutl_flags_become_a_replica_list_of_client_peer_and_liveness_ports() {
     let cases = [
         ("default", None, None, Ok("default=localhost:2379/2380/2380")),
         (
@@ -241,21 +241,21 @@ fn the_flags_of_etcdutl_become_a_list_whose_peer_port_is_the_liveness_port() {
 
 #[test]
 fn tls_flags_restrict_the_client_port() {
-    let open = || ClientPortSettings::new("c", "k");
+    let base = || ClientPortSettings::new("c", "k");
     let chacha = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305";
     let cases = [
         (
             "--tls-min-version TLS1.2 --tls-max-version TLS1.3".to_owned(),
-            open(),
+            base(),
         ),
-        ("--trusted-ca-file ca".to_owned(), open().client_ca("ca")),
+        ("--trusted-ca-file ca".to_owned(), base().client_ca("ca")),
         (
             "--tls-min-version TLS1.3".to_owned(),
-            open().tls12_cipher_suites([]),
+            base().tls12_cipher_suites([]),
         ),
         (
             format!("--cipher-suites {chacha}"),
-            open().tls12_cipher_suites([format!("{chacha}_SHA256")]),
+            base().tls12_cipher_suites([format!("{chacha}_SHA256")]),
         ),
     ];
     for (line, want) in cases {
@@ -346,10 +346,10 @@ fn no_security_flag_is_accepted_without_effect() {
             _ if flag.is_boolean => "true",
             _ => "17",
         };
-        let open = "--listen-peer-urls http://0.0.0.0:2380";
-        let line = format!("{open} --{}={value}", flag.name);
+        let public = "--listen-peer-urls http://0.0.0.0:2380";
+        let line = format!("{public} --{}={value}", flag.name);
         if let Ok(member) = read(&line) {
-            assert_ne!(config_text(member), config_text(read(open).unwrap()), "{line}");
+            assert_ne!(config_text(member), config_text(read(public).unwrap()), "{line}");
         }
         assert!(read_file("name: a", &line).is_err(), "{line}");
     }
@@ -401,7 +401,7 @@ colour: blue
 }
 
 #[test]
-fn errors_in_a_file() {
+fn an_invalid_yaml_file_is_rejected_with_the_reason() {
     let cases = [
         ("name: [", "is not valid YAML"),
         ("name: a\nname: b", "is not valid YAML"),

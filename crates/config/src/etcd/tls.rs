@@ -92,7 +92,7 @@ pub(super) fn peers(
     }
 }
 
-/// As in etcd, certificate files take precedence.
+/// Returns a warning if the auto-TLS `flag` is on. As in etcd, certificate files take precedence over it.
 fn unused_auto_tls(flags: &Flags, flag: &str) -> Option<String> {
     let entry = flags.get(flag).filter(|entry| entry.value == "true")?;
     Some(format!("ignoring {}: certificate files are given", entry.origin))
@@ -109,7 +109,7 @@ fn reject_unused(flags: &Flags, names: &[&str], urls: &str) -> Result<(), String
     }
 }
 
-/// The IANA names of Go's cipher suites.
+/// Converts Go's cipher suite names to IANA names.
 fn cipher_suites(text: &str) -> Result<Vec<String>, String> {
     let iana = |name: &str| match name {
         _ if !name.starts_with("TLS_") => {

@@ -54,7 +54,7 @@ impl Reader<'_> {
         };
         for (key, value) in mapping.iter().filter(|(_, value)| !is_empty(value)) {
             // Go matches keys in any letter case.
-            let key = as_text(key).unwrap_or_default().to_ascii_lowercase();
+            let key = as_flag_value(key).unwrap_or_default().to_ascii_lowercase();
             if section.is_empty()
                 && [CLIENT_TLS, PEER_TLS, "socket-options", "discovery-config"].contains(&&*key)
             {
@@ -76,7 +76,7 @@ impl Reader<'_> {
                 Yaml::Integer(nanos @ 1..) if DURATIONS.contains(&flag.name) => {
                     Some(format!("{}us", nanos / 1_000))
                 }
-                value => as_text(value),
+                value => as_flag_value(value),
             };
             let text =
                 text.ok_or_else(|| format!("invalid type for {origin}: expected a value or a list"))?;
@@ -102,16 +102,21 @@ fn flag(section: &str, key: &str) -> Option<Flag> {
 }
 
 fn is_empty(value: &Yaml) -> bool {
-    value.is_null() || as_text(value).is_some_and(|text| text.is_empty())
+    value.is_null() || as_flag_value(value).is_some_and(|text| text.is_empty())
 }
 
-/// The value as it would be written in a flag.
-fn as_text(value: &Yaml) -> Option<String> {
+fn as_flag_value(value: &Yaml) -> Option<String> {
     match value {
         Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
         Yaml::Integer(number) => Some(number.to_string()),
         Yaml::Boolean(value) => Some(value.to_string()),
-        Yaml::Array(entries) => Some(entries.iter().map(as_text).collect::<Option<Vec<_>>>()?.join(",")),
+        Yaml::Array(entries) => Some(
+            entries
+                .iter()
+                .map(as_flag_value)
+                .collect::<Option<Vec<_>>>()?
+                .join(","),
+        ),
         _ => None,
     }
 }

@@ -16,7 +16,7 @@ enums! {
     WorkKind <=> v1::WorkKind { DataChannel, QueryChannel, QuerySegment, IndexTask }
 }
 
-/// Converts a work item to the message that identifies it.
+/// Converts a work item (a channel, segment or index task to assign) to the message that identifies it.
 pub(crate) fn work(work: Work) -> v1::Work {
     let mut message = v1::Work {
         kind: work.kind().into_proto(),

@@ -33,7 +33,7 @@ messages! {
 }
 
 writes! {
-    self;
+    self; // Each entry is `Request -> Response as command, expected reply => response fields`.
 
     CreateDatabaseRequest -> CreateDatabaseResponse as Command::from(CreateDatabase {
         name: name("name", self.name)?,

@@ -39,7 +39,6 @@ messages! {
     }
 }
 
-/// Finds the value in `all` whose display name is `name`.
 fn parse_name<T: Copy + std::fmt::Display>(field: &str, name: &str, all: &[T]) -> Result<T, Malformed> {
     let mut known = all.iter();
     let found = known.find(|known| known.to_string() == name);

@@ -53,12 +53,10 @@ impl Malformed {
         Self { field, why }
     }
 
-    /// A required field is absent.
     pub(crate) fn missing(field: impl Into<String>) -> Self {
         Self::new(field, "is missing")
     }
 
-    /// An enum field has a value that this release does not know.
     fn unknown(field: impl Into<String>, number: i32) -> Self {
         Self::new(
             field,
@@ -76,7 +74,6 @@ impl Malformed {
     }
 }
 
-/// Checks that a field has at most `max` bytes.
 fn size(field: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
     if bytes > max {
         let why = format!("has {bytes} bytes; at most {max} are allowed");
@@ -98,7 +95,6 @@ fn description(field: &str, description: String) -> Result<String, Malformed> {
     text(field, description, DESCRIPTION_BYTES_MAX)
 }
 
-/// Checks that a list is not too long.
 fn count(field: &str, count: usize, max: usize) -> Result<(), Malformed> {
     if count > max {
         let why = format!("has {count} entries; at most {max} are allowed");

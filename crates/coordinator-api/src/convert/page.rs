@@ -14,7 +14,7 @@ use super::proto::IntoProto;
 use super::{Malformed, size};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_TOKEN_BYTES_MAX};
 
-/// Rows read per step. A row is smaller than 2 MB, so one step adds less than 16 MB.
+/// Rows read between checks of the byte limit. A row is under 2 MB, so a page overshoots by under 16 MB.
 const ROWS_PER_STEP: u32 = 8;
 
 pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
@@ -33,7 +33,6 @@ pub(super) fn read<T: IntoProto<M>, M: Message>(
     read_with(page, list, T::into_proto)
 }
 
-/// Like [`read`], with a custom conversion of the rows.
 pub(super) fn read_with<T, M: Message>(
     page: Option<&v1::Page>,
     list: impl Fn(&PageRequest) -> Result<Page<T>, CoordinatorRejection>,
@@ -146,7 +145,7 @@ mod tests {
                 12 * 10,
                 (16, "16"),
             ),
-            ("a single step is never cut", 300, page(100, ""), 1, (8, "8")),
+            ("the first step is always whole", 300, page(100, ""), 1, (8, "8")),
         ];
         for (case, count, page, bytes_max, want) in cases {
             let (rows, token) = read_limited(bytes_max, page.as_ref(), listing(count), row).expect("a page");
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn state_machine_rejects_too_many_rows() {
+    fn an_oversized_page_request_is_passed_on_and_its_rejection_returned() {
         let reject = |request: &PageRequest| -> Result<Page<u32>, CoordinatorRejection> {
             assert_eq!(request.rows, 1_001);
             Err(CoordinatorRejection::CollectionLimit)

@@ -63,8 +63,8 @@ impl<T: IntoProto<P>, P> IntoProto<Option<P>> for Option<T> {
     }
 }
 
-/// Converts structs to messages: `Type => v1::Message { same, names; field: expression }`. The expressions
-/// are evaluated first, and every value goes through [`IntoProto`]. A table begins with `self;`, because
+/// Converts structs to messages: `Type => v1::Message { a, b; c: expression }` copies the fields `a` and `b`.
+/// Expressions are evaluated first, and all values go through [`IntoProto`]. A table begins with `self;`, as
 /// macro hygiene would otherwise hide `self` from the expressions.
 macro_rules! messages {
     ($self:ident; $(
@@ -88,7 +88,7 @@ macro_rules! messages {
     )+};
 }
 
-/// Converts enums in both directions: `Type <=> v1::Enum { Same, Names; Variant <=> ProtoVariant }`.
+/// Converts enums in both directions: `Type <=> v1::Enum { SameInBoth; Variant <=> ProtoVariant }`.
 macro_rules! enums {
     ($(
         $type:ident <=> $proto:ty { $($same:ident),+ $(; $($variant:ident <=> $renamed:ident),+)? $(,)? }

@@ -1,4 +1,4 @@
-//! The messages, writes and reads of the `Query` service: loading, query replicas and resource groups.
+//! Converts the requests and responses of the `Query` service: loaded collections, replicas, resource groups.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -26,6 +26,7 @@ messages! {
     Load => v1::Load {
         replicas;
         collection_id: self.collection,
+        // If `all_but` is true, `partition_ids` lists the partitions that are not loaded.
         all_but: matches!(self.partitions, LoadedPartitions::AllBut(_)),
         partition_ids: match self.partitions {
             LoadedPartitions::AllBut(ids) | LoadedPartitions::Only(ids) => Vec::from_iter(ids),
@@ -128,7 +129,7 @@ reads! {
     ShowLoadPartitionsRequest -> ShowLoadPartitionsResponse {
         check names!(self.database, self.collection);
         check page::check(self.page.as_ref());
-        let (_, load) = loaded(image, &self.database, &self.collection)?;
+        let (_, load) = find_load(image, &self.database, &self.collection)?;
         let load_progress = image.load_progress(&load);
         let list = |page: &_| {
             let mut listed = image.list_partitions(&self.database, &self.collection, page)?;
@@ -146,13 +147,13 @@ reads! {
 
     GetReplicasRequest -> GetReplicasResponse {
         check names!(self.database, self.collection);
-        let (_, load) = loaded(image, &self.database, &self.collection)?;
+        let (_, load) = find_load(image, &self.database, &self.collection)?;
         respond { replicas: replicas(image, load) }
     }
 
     GetShardLeadersRequest -> GetShardLeadersResponse {
         check names!(self.database, self.collection);
-        let (collection, load) = loaded(image, &self.database, &self.collection)?;
+        let (collection, load) = find_load(image, &self.database, &self.collection)?;
         respond { shards: shard_leaders(image, collection, &load) }
     }
 
@@ -160,7 +161,7 @@ reads! {
         check names!(self.database, self.collection);
         check selects_a_replica(self.replica_id);
         check page::check(self.page.as_ref());
-        let (collection, load) = loaded(image, &self.database, &self.collection)?;
+        let (collection, load) = find_load(image, &self.database, &self.collection)?;
         let id = QueryReplicaId(self.replica_id);
         let replica = load.replica(id).ok_or(Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound { collection: collection.name, id }))?;
         let list = |page: &_| image.list_served_segments(collection.id, replica.id, page);
@@ -219,13 +220,13 @@ fn selects_a_replica(replica_id: u64) -> Result<(), Malformed> {
 }
 
 /// Looks up a collection and its `Load`: the loaded partitions and query replicas. Fails if it is not loaded.
-fn loaded(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Rejection> {
+fn find_load(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Rejection> {
     let collection = image.describe_collection(database, name)?;
     let load = image.describe_load(&collection)?;
     Ok((collection, load))
 }
 
-/// The combined load progress of the given shards and segments.
+/// The combined load progress. Each argument counts the items that are needed and those already served.
 fn progress(shards: Served, segments: Served) -> v1::LoadProgress {
     let all = shards.and(segments);
     let state = if all.served == all.wanted {
@@ -266,7 +267,6 @@ fn load_state(image: &Image, collection: &Collection, partitions: &[PartitionId]
     progress(load_progress.shards, segments)
 }
 
-/// `None` if the collection is not loaded.
 fn loaded_collection(image: &Image, collection: Collection) -> Option<v1::LoadedCollection> {
     let load = image.load(collection.id)?;
     Some(v1::LoadedCollection {

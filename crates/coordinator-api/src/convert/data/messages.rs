@@ -1,4 +1,4 @@
-//! Converts segments and channels to messages.
+//! Converts segments and channels to protobuf messages.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -28,6 +28,7 @@ messages! {
         binlogs: binlogs(&self),
     }
     Segment => v1::SegmentDetails { shard, rows, bytes; partition_id: self.partition }
+    // Rows reserved in a segment. `wanted` is the index of the entry in the request that asked for them.
     AssignedRows => v1::AssignedRows { wanted, rows; segment_id: self.segment }
     Checkpoint => v1::Checkpoint {
         timestamp;

@@ -1,4 +1,4 @@
-//! The reads of the `Data` service.
+//! Validates and serves the read requests of the `Data` service, which manages segments and channels.
 
 use quorate_api::v1;
 use quorate_coordinator::{

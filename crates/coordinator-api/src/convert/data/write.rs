@@ -1,5 +1,4 @@
-//! The writes of the `Data` service. Each entry is `Request -> Response as command, reply => response
-//! fields`.
+//! Converts the write requests of the `Data` service (segments and channels) to state machine commands.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -18,8 +17,9 @@ use crate::convert::write::writes;
 use crate::convert::{Malformed, count, list, size};
 
 writes! {
-    self; // Names the request for the entries below.
+    self; // Names the request. An entry is `Request -> Response as command, reply => response fields`.
 
+    // Reserves space in growing segments for the `wanted` rows; the reservations expire at `until_ms`.
     AssignSegmentRequest -> AssignSegmentResponse as Command::from(DataCommand::AssignSegment {
         wanted: list("wanted", self.wanted, ASSIGNMENTS_PER_REQUEST_MAX, wanted_rows)?,
     }), Reply::Coordinator(CoordinatorReply::Data(DataReply::Assigned { until, rows })) => {
@@ -45,6 +45,7 @@ writes! {
         },
     )), Reply::Coordinator(CoordinatorReply::Data(DataReply::Saved { gone })) => { gone_segment_ids: gone.into_proto() };
 
+    // `stale` lists the request's indexes of the channels that are not assigned to this worker.
     UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse as Command::from(
         DataCommand::UpdateChannelCheckpoint {
             session: LeaseId(self.session_id),
