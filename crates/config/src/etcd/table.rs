@@ -206,7 +206,7 @@ fn snapshot_count(value: &str) -> Result<Option<String>, String> {
     Ok((count > 0).then(|| count.clamp(10, ENTRIES_MAX).to_string()))
 }
 
-/// Selects the slowest timing profile if the timeout exceeds etcd's default, a sign of a slow network or disk.
+/// Selects the slowest profile if the timeout exceeds etcd's default, a sign of a slow network or disk.
 fn profile(value: &str) -> Result<Option<String>, String> {
     let milliseconds = whole_number(value).ok_or("expected a number of milliseconds")?;
     Ok((milliseconds > 1_000).then(|| "region".to_owned()))
