@@ -1,6 +1,7 @@
 //! Records the git commit for `quorate version`.
 //!
-//! Only optimised builds do this: in a debug build it would recompile the crate and its tests after every commit.
+//! Only optimised builds do this: in a debug build it would recompile the crate and its tests after every
+//! commit.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The processor time of processes, in total and per operation.
+//! Measures the processor time of processes, in total and per operation.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub(crate) fn used(pids: &[u32]) -> Duration {
 
 /// Microseconds per operation, or `None` if `count` is 0.
 #[allow(clippy::cast_precision_loss)] // a benchmark's counts fit in an f64
-pub(crate) fn micros_each(time: Duration, count: u64) -> Option<f64> {
+pub(crate) fn micros_per_call(time: Duration, count: u64) -> Option<f64> {
     (count > 0).then(|| time.as_secs_f64() * 1e6 / count as f64)
 }
 
@@ -23,7 +23,7 @@ mod tests {
     fn time_is_divided_by_the_count() {
         let time = Duration::from_millis(30);
         for (count, want) in [(0, None), (1, Some(30_000.0)), (300, Some(100.0))] {
-            assert_eq!(micros_each(time, count), want);
+            assert_eq!(micros_per_call(time, count), want);
         }
     }
 

@@ -1,24 +1,21 @@
 //! Aggregates measurements into the figures of a result row.
 //!
-//! Throughput is the median over the measurements. Percentiles are by nearest rank over the calls of all
-//! measurements. A call that completed outside its measurement's window is ignored.
+//! Throughput is the median over the measurements. Nearest-rank percentiles are computed over the calls of
+//! all measurements. A call that completed outside its measurement's window is ignored.
 
 use std::time::Duration;
 
 use quorate_bench::parts::{milliseconds, nearest_rank};
 
-use crate::cpu::micros_each;
+use crate::cpu::micros_per_call;
 
 /// One completed call, or one received watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sample {
-    /// When it completed.
-    pub(crate) at_ns: u64,
-    /// The latency of the call or event.
-    pub(crate) took_ns: u64,
+    pub(crate) at_ns: u64, // The time of completion.
+    pub(crate) latency_ns: u64,
 }
 
-/// The samples and failures that clients recorded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Results {
     pub(crate) samples: Vec<Sample>,
@@ -61,8 +58,7 @@ pub(crate) struct Measurement {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) measurements: usize,
-    /// The number of calls in all measurements.
-    pub(crate) count: u64,
+    pub(crate) count: u64, // The number of calls in all measurements.
     /// Calls per second in each measurement.
     pub(crate) rates: Vec<f64>,
     /// The median of `rates`.
@@ -79,7 +75,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    pub(crate) fn of(measurements: &[Measurement]) -> Self {
+    pub(crate) fn aggregate(measurements: &[Measurement]) -> Self {
         let (mut latencies_ns, mut rates) = (Vec::new(), Vec::new());
         let (mut servers, mut client) = (Duration::ZERO, Duration::ZERO);
         let mut all = Results::default();
@@ -90,7 +86,7 @@ impl Figures {
                 .samples
                 .iter()
                 .filter(|sample| within.contains(&sample.at_ns));
-            latencies_ns.extend(samples.map(|sample| sample.took_ns));
+            latencies_ns.extend(samples.map(|sample| sample.latency_ns));
             let seconds = Duration::from_nanos(window.end_ns.saturating_sub(window.begin_ns)).as_secs_f64();
             if seconds > 0.0 {
                 rates.push(to_f64(latencies_ns.len() - before) / seconds);
@@ -111,8 +107,8 @@ impl Figures {
             p50_ms: at(500),
             p99_ms: at(990),
             p999_ms: at(999),
-            servers_us: micros_each(servers, count),
-            client_us: micros_each(client, count),
+            servers_us: micros_per_call(servers, count),
+            client_us: micros_per_call(client, count),
             failed: all.failed,
             first_failure: all.first_failure,
         }
@@ -139,7 +135,7 @@ mod tests {
         let second = 1_000_000_000;
         let samples = samples.iter().map(|&(at_s, took_ms)| Sample {
             at_ns: at_s * second,
-            took_ns: took_ms * 1_000_000,
+            latency_ns: took_ms * 1_000_000,
         });
         Measurement {
             window: Window {
@@ -158,7 +154,7 @@ mod tests {
 
     #[test]
     fn measurements_are_aggregated() {
-        let none = Figures::of(&[]);
+        let none = Figures::aggregate(&[]);
         assert_eq!(none, Figures::default());
         let measurements = [
             // Samples before the window, after it, and exactly at its end are ignored.
@@ -166,7 +162,7 @@ mod tests {
             measurement(20, 21, &[(20, 2), (20, 4), (20, 5), (20, 6)], 2),
             measurement(30, 31, &[], 3),
         ];
-        let got = Figures::of(&measurements);
+        let got = Figures::aggregate(&measurements);
         let want = Figures {
             measurements: 3,
             count: 6,

@@ -1,8 +1,8 @@
 //! Kills the leader under an open loop of puts, and measures what a program that uses the `etcd-client` crate
 //! sees.
 //!
-//! 1,000 puts are due per second, whether or not earlier ones have completed. Only that crate retries. Each
-//! round records:
+//! 1,000 puts are due per second, whether or not earlier ones have completed. The benchmark adds no retries.
+//! Each round records:
 //!
 //! - the gap, from the kill to the first acknowledgement of a put sent after it;
 //! - the longest silence between two acknowledgements;
@@ -20,10 +20,9 @@ use quorate_bench::BenchError;
 use crate::system::System;
 use results::KillResults;
 
-/// Whether this build includes `etcd-client`.
-pub(crate) const IS_BUILT: bool = cfg!(feature = "etcd-client");
+pub(crate) const IS_AVAILABLE: bool = cfg!(feature = "etcd-client");
 
-/// Runs `rounds` rounds for each system and each choice of endpoints, alternating between them.
+/// Runs `rounds` rounds for each system and each client setup (all members, or one follower), alternately.
 pub(crate) async fn run(systems: &[System], rounds: u32) -> Result<Vec<KillResults>, BenchError> {
     #[cfg(feature = "etcd-client")]
     return rounds::run(systems, rounds).await;

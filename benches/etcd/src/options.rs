@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line options of the benchmark that compares Quorate with etcd.
 
 use std::path::{Path, PathBuf};
 
@@ -7,9 +7,8 @@ use quorate_bench::BenchError;
 
 use crate::plan::{LIST, ORDINARY, Op, SystemKind, Workload, workloads};
 
-/// More rounds than this would take too long to be intended.
+/// Larger numbers of rounds or clients are assumed to be mistakes.
 const ROUNDS_MAX: u32 = 10_000;
-/// A larger number of clients is assumed to be a mistake.
 const CLIENTS_MAX: usize = 100_000;
 
 /// Benchmarks the etcd API on three Quorate replicas and on three etcd members.
@@ -95,7 +94,7 @@ impl Options {
                 return reject(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
             }
         }
-        if self.ops.contains(&Op::Kill) && !crate::kill::IS_BUILT {
+        if self.ops.contains(&Op::Kill) && !crate::kill::IS_AVAILABLE {
             return reject("kill needs a build with --features etcd-client".to_owned());
         }
         Ok(())

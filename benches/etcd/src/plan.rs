@@ -1,14 +1,12 @@
 //! Decides what is measured, and in which order.
 //!
-//! The two systems alternate after each measurement, and take turns going first, so that neither benefits
+//! Quorate and etcd alternate after each measurement, and take turns going first, so that neither benefits
 //! from the state in which the other leaves the machine.
 
 use std::str::FromStr;
 
-/// The operation that a workload performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
-    /// Writes a key.
     Put,
     /// Compares a key's version, and writes the key.
     Txn,
@@ -24,7 +22,6 @@ pub(crate) enum Op {
     PutLarge,
     /// Reads a prefix of 100 keys.
     List,
-    /// Renews a lease.
     KeepAlive,
     /// Delivers events to the watchers of a key that is written at a fixed rate.
     Watch,
@@ -74,7 +71,6 @@ impl FromStr for Op {
     }
 }
 
-/// One of the two systems that are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SystemKind {
     Etcd,
@@ -113,7 +109,7 @@ impl FromStr for Workload {
     }
 }
 
-/// The workloads of ordinary applications, whose ratios are summarized by one geometric mean.
+/// Typical application workloads. Reports show the geometric mean of their Quorate/etcd throughput ratios.
 pub(crate) const ORDINARY: [Workload; 10] = [
     Workload::new(Op::Put, 1),
     Workload::new(Op::Put, 4),
@@ -129,9 +125,8 @@ pub(crate) const ORDINARY: [Workload; 10] = [
 /// Measured with the ordinary workloads, but not part of their mean.
 pub(crate) const LIST: Workload = Workload::new(Op::List, 8);
 
-/// One scheduled measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct ScheduledRun {
     pub(crate) workload: Workload,
     pub(crate) kind: SystemKind,
 }
@@ -150,13 +145,13 @@ pub(crate) fn workloads(ops: &[Op], clients: &[usize], watchers: &[usize]) -> Ve
 }
 
 /// Orders all measurements. Each round runs every workload once on each system.
-pub(crate) fn schedule(workloads: &[Workload], rounds: u32, systems: &[SystemKind]) -> Vec<Run> {
+pub(crate) fn schedule(workloads: &[Workload], rounds: u32, systems: &[SystemKind]) -> Vec<ScheduledRun> {
     let mut runs = Vec::new();
     for round in 0..rounds as usize {
         for (index, &workload) in workloads.iter().enumerate() {
             let mut order = systems.to_vec();
             order.rotate_left((round + index) % systems.len().max(1));
-            runs.extend(order.into_iter().map(|kind| Run { workload, kind }));
+            runs.extend(order.into_iter().map(|kind| ScheduledRun { workload, kind }));
         }
     }
     runs

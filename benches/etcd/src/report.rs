@@ -1,9 +1,9 @@
-//! Formats the results as a table and as JSON lines.
+//! Formats the results of the benchmark that compares Quorate with etcd, as a table and as JSON lines.
 
 use std::fmt::Write;
 
 use quorate_bench::Percentiles;
-use quorate_bench::parts::aligned;
+use quorate_bench::parts::text_table;
 use serde_json::{Value, json};
 
 use crate::bulk;
@@ -12,6 +12,7 @@ use crate::kill::results::KillResults;
 use crate::plan::{ORDINARY, SystemKind, Workload};
 use crate::system::MEMBERS;
 
+/// `cpu us` and `own us` are the processor microseconds per call of the servers and of the load generator.
 const HEAD: [&str; 11] = [
     "op", "clients", "system", "per s", "ratio", "p50", "p99", "p99.9", "cpu us", "own us", "failed",
 ];
@@ -26,13 +27,12 @@ pub(crate) struct Row {
     pub(crate) figures: Figures,
 }
 
-/// The environment and settings of the run.
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
     pub(crate) seconds: f64,
     pub(crate) value_bytes: usize,
     pub(crate) cores: usize,
-    pub(crate) load_before: Option<f64>,
+    pub(crate) load_before: Option<f64>, // The machine's load average.
     pub(crate) load_after: Option<f64>,
     pub(crate) file_system: Option<String>,
     pub(crate) commit: String,
@@ -66,9 +66,9 @@ impl Report {
                 "calls (watch: events) per second, their times in ms, processor time of the {MEMBERS} servers and of the client for each"
             );
             let rows: Vec<Vec<String>> = self.rows.iter().map(|row| self.row(row)).collect();
-            text += &aligned(&HEAD.map(str::to_owned), &rows);
+            text += &text_table(&HEAD.map(str::to_owned), &rows);
         }
-        if let Some((mean, lowest)) = self.ordinary() {
+        if let Some((mean, lowest)) = self.ordinary_summary() {
             let _ = writeln!(
                 text,
                 "\nthe ten ordinary workloads: geometric mean {mean:.2}x, lowest {lowest:.2}x"
@@ -84,7 +84,7 @@ impl Report {
                  silence and of the slowest put of each round"
             );
             let rows: Vec<Vec<String>> = self.kills.iter().map(kills_row).collect();
-            text += &aligned(&KILLS_HEAD.map(str::to_owned), &rows);
+            text += &text_table(&KILLS_HEAD.map(str::to_owned), &rows);
         }
         let failures = self.rows.iter().filter_map(|row| {
             let why = row.figures.first_failure.as_ref()?;
@@ -112,18 +112,18 @@ impl Report {
             .then(|| self.ratio(row))
             .flatten();
         let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.2}"));
-        let us = |value: Option<f64>| format_cell(value, |value| format!("{value:.0}"));
+        let whole = |value: Option<f64>| format_cell(value, |value| format!("{value:.0}"));
         vec![
             row.workload.op.name().to_owned(),
             row.workload.clients.to_string(),
             row.kind.name().to_owned(),
-            us(figures.rate),
+            whole(figures.rate),
             format_cell(ratio, |ratio| format!("{ratio:.2}x")),
             ms(figures.p50_ms),
             ms(figures.p99_ms),
             ms(figures.p999_ms),
-            us(figures.servers_us),
-            us(figures.client_us),
+            whole(figures.servers_us),
+            whole(figures.client_us),
             figures.failed.to_string(),
         ]
     }
@@ -138,7 +138,7 @@ impl Report {
     }
 
     /// The geometric mean and the minimum of the throughput ratios of [`ORDINARY`], if all were measured.
-    fn ordinary(&self) -> Option<(f64, f64)> {
+    fn ordinary_summary(&self) -> Option<(f64, f64)> {
         let ratio = |workload: &Workload| {
             let mut rows = self.rows.iter();
             self.ratio(rows.find(|row| (row.workload, row.kind) == (*workload, SystemKind::Quorate))?)
@@ -217,7 +217,7 @@ fn format_cell<T>(value: Option<T>, text: impl FnOnce(T) -> String) -> String {
 
 impl Environment {
     fn line(&self) -> String {
-        let known = |load: Option<f64>| format_cell(load, |load| format!("{load:.2}"));
+        let format_load = |load: Option<f64>| format_cell(load, |load| format!("{load:.2}"));
         let idle = self
             .idle
             .iter()
@@ -227,8 +227,8 @@ impl Environment {
             self.value_bytes,
             self.seconds,
             self.cores,
-            known(self.load_before),
-            known(self.load_after),
+            format_load(self.load_before),
+            format_load(self.load_after),
             idle.collect::<String>(),
             self.file_system.as_deref().unwrap_or("?"),
             self.commit,
@@ -308,7 +308,7 @@ mod tests {
     fn the_mean_needs_all_ten_ordinary_workloads() {
         let mut report = Report::default();
         for (number, workload) in ORDINARY.into_iter().enumerate() {
-            assert_eq!(report.ordinary(), None);
+            assert_eq!(report.ordinary_summary(), None);
             for (kind, rate) in [
                 (SystemKind::Etcd, 100.0),
                 (SystemKind::Quorate, [50.0, 800.0][number % 2]),

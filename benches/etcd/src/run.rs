@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_bench::BenchError;
-use quorate_bench::parts::{cores, file_system, load, unix_ms};
+use quorate_bench::parts::{cores, file_system, load_average, unix_ms};
 use tokio::time::sleep;
 
 use crate::bulk;
@@ -20,7 +20,7 @@ use crate::report::{Environment, Report, Row};
 use crate::system::System;
 
 /// How long each system's idle processor use is measured.
-const IDLE: Duration = Duration::from_secs(3);
+const IDLE_SAMPLE: Duration = Duration::from_secs(3);
 
 /// Runs the benchmark and prints the results, including partial ones if it fails.
 pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
@@ -42,7 +42,7 @@ pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     } else {
         bulk::run(options, &directory, &mut report.bulk).await
     };
-    report.environment.load_after = load();
+    report.environment.load_after = load_average();
     println!("{}", report.table());
     if let Some(path) = &options.json {
         append(path, &report.json_lines())?;
@@ -71,7 +71,7 @@ async fn measure(options: &Options, systems: &[System], report: &mut Report) -> 
     let workloads = options.workloads();
     if !workloads.is_empty() {
         for system in systems {
-            let idle = idle(system).await;
+            let idle = idle_cpu_percent(system).await;
             report.environment.idle.push((system.kind, idle));
         }
         let (measurements, result) = run_measurements(options, systems, &workloads).await;
@@ -80,11 +80,11 @@ async fn measure(options: &Options, systems: &[System], report: &mut Report) -> 
                 let is_match = |(measured, kind, _): &&(Workload, SystemKind, Measurement)| {
                     (*measured, *kind) == (workload, system.kind)
                 };
-                let own = measurements
+                let matching = measurements
                     .iter()
                     .filter(is_match)
                     .map(|(_, _, measurement)| measurement.clone());
-                let figures = Figures::of(&own.collect::<Vec<_>>());
+                let figures = Figures::aggregate(&matching.collect::<Vec<_>>());
                 let kind = system.kind;
                 report.rows.push(Row {
                     workload,
@@ -121,7 +121,7 @@ async fn run_measurements(
             };
             let (op, clients, name) = (run.workload.op.name(), run.workload.clients, run.kind.name());
             eprintln!("{} of {}: {op} {clients} {name}", number + 1, runs.len());
-            system.settle().await?;
+            system.wait_until_stable().await?;
             let duration = Duration::from_secs_f64(options.seconds);
             let measurement = fixture.measure(system, run.workload, duration).await?;
             done.push((run.workload, run.kind, measurement));
@@ -133,13 +133,12 @@ async fn run_measurements(
     (done, outcome)
 }
 
-/// The percentage of a core that a system uses without requests.
-async fn idle(system: &System) -> f64 {
+async fn idle_cpu_percent(system: &System) -> f64 {
     let pids = system.pids();
     let before = cpu::used(&pids);
-    sleep(IDLE).await;
+    sleep(IDLE_SAMPLE).await;
     let used = cpu::used(&pids).saturating_sub(before);
-    100.0 * used.as_secs_f64() / IDLE.as_secs_f64()
+    100.0 * used.as_secs_f64() / IDLE_SAMPLE.as_secs_f64()
 }
 
 fn environment(options: &Options, directory: &Path) -> Environment {
@@ -151,7 +150,7 @@ fn environment(options: &Options, directory: &Path) -> Environment {
             bulk::VALUE_BYTES
         },
         cores: cores(),
-        load_before: load(),
+        load_before: load_average(),
         load_after: None,
         file_system: file_system(directory),
         commit: options.commit.clone(),

@@ -1,4 +1,4 @@
-//! Starts and controls the two systems, each a cluster of three processes.
+//! Starts and controls Quorate and etcd, each a cluster of three processes.
 //!
 //! Both are queried only through the etcd API, with the same calls. A killed member keeps its data.
 
@@ -8,17 +8,16 @@ use std::time::Duration;
 
 use quorate_api::etcdserverpb::CompactionRequest;
 use quorate_bench::BenchError;
-use quorate_bench::parts::{Endpoint, Members, Timing, wait_until_settled};
+use quorate_bench::parts::{Endpoint, Members, Timing, wait_for_stable_leader};
 use quorate_local::{Cluster, Plan, Process};
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
 use crate::plan::SystemKind;
 
-/// The number of members in each system.
 pub(crate) const MEMBERS: usize = 3;
 /// How long a system may take to have a leader that all members follow, after the start and after a kill.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const STABLE_TIMEOUT: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Half of etcd's default quota.
@@ -79,7 +78,7 @@ impl System {
             endpoints: Endpoint::all(&addresses)?,
             addresses,
         };
-        system.settle().await?;
+        system.wait_until_stable().await?;
         Ok(system)
     }
 
@@ -87,7 +86,6 @@ impl System {
         &self.addresses
     }
 
-    /// The process ids of the running members.
     pub(crate) fn pids(&self) -> Vec<u32> {
         match &self.processes {
             Processes::Etcd(members) => members.all().iter().filter_map(|member| member.pid()).collect(),
@@ -95,7 +93,6 @@ impl System {
         }
     }
 
-    /// Sends SIGKILL to a member.
     #[cfg(feature = "etcd-client")]
     pub(crate) fn kill(&self, member: usize) -> Result<(), BenchError> {
         match &self.processes {
@@ -109,7 +106,7 @@ impl System {
     pub(crate) async fn restart(&self, member: usize) -> Result<(), BenchError> {
         match &self.processes {
             Processes::Etcd(members) => {
-                members.get(member)?.ended().await?;
+                members.get(member)?.wait_for_exit().await?;
                 members.get(member)?.start()
             }
             Processes::Quorate(cluster) => {
@@ -121,9 +118,9 @@ impl System {
     }
 
     /// Waits until all members follow one leader and have caught up with it. Returns the leader's index.
-    pub(crate) async fn settle(&self) -> Result<usize, BenchError> {
-        let settled = wait_until_settled(self.kind.name(), &self.endpoints, SETTLE_TIMEOUT).await?;
-        Ok(settled.leader)
+    pub(crate) async fn wait_until_stable(&self) -> Result<usize, BenchError> {
+        let leadership = wait_for_stable_leader(self.kind.name(), &self.endpoints, STABLE_TIMEOUT).await?;
+        Ok(leadership.leader)
     }
 
     /// Compacts the history if the database is large, to keep a long run below the quota.

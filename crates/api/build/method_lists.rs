@@ -54,12 +54,12 @@ pub(crate) fn generate(files: &[FileDescriptorProto]) -> Result<String, Box<dyn 
                 }
                 let kind = match service.name() {
                     "StaleRoot" => "read_stale",
-                    // Registering is the one write without a request id.
+                    // Writes are recognized by their field in `WriteRequest`, except for client registration.
                     "Clients" => "write",
                     _ if field.is_some() => "write",
                     _ => "read",
                 };
-                let doc = comment(file, service_index, method_index);
+                let doc = method_comment(file, service_index, method_index);
                 writeln!(
                     entries,
                     "#[doc = {doc:?}] {kind} {} {signature};",
@@ -90,8 +90,7 @@ fn signature(service: &ServiceDescriptorProto, method: &MethodDescriptorProto) -
     )
 }
 
-/// The comment above a method.
-fn comment(file: &FileDescriptorProto, service_index: i32, method_index: i32) -> String {
+fn method_comment(file: &FileDescriptorProto, service_index: i32, method_index: i32) -> String {
     // The field numbers of `FileDescriptorProto.service` and `ServiceDescriptorProto.method`.
     let path = [6, service_index, 2, method_index];
     let mut locations = file.source_code_info.iter().flat_map(|info| &info.location);

@@ -10,7 +10,7 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 /// The initial buffer size of a call in each direction. A buffer grows when a message needs more. With
-/// tonic's default of 8,192 bytes, a worker's session took 73 KB of the leader's memory instead of 52 KB.
+/// tonic's default of 8,192 bytes, each connected worker took 73 KB of the leader's memory instead of 52 KB.
 const INITIAL_BUFFER_BYTES: usize = 512;
 /// Messages that are ready together are sent in one batch of up to this size, which is tonic's default.
 const BATCH_BYTES: usize = 32 * 1024;

@@ -1,4 +1,4 @@
-//! Error details on the wire: a `google.rpc.Status` with one `quorate.v1.ErrorDetail`, and the same facts as
+//! Error details on the wire: a `google.rpc.Status` with one `quorate.v1.ErrorDetail`, and the same data as
 //! trailers.
 //!
 //! [`decode_detail`] reads what [`status_with_detail`] writes. Malformed bytes cause an error, never a panic.
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn details_and_trailers_agree() {
+    fn details_and_trailers_carry_the_same_error() {
         let cases: Vec<(Kind, &[(&str, &str)])> = vec![
             (
                 Kind::NotLeader(NotLeader { leader: Some(hint()) }),

@@ -15,7 +15,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The numbers of lost and duplicated writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Anomalies {
     /// Acknowledged writes that are missing.
@@ -107,12 +106,11 @@ mod tests {
     fn check_counts_lost_and_duplicated_writes() {
         struct Case<'a> {
             name: &'a str,
-            /// Id and partition of acknowledged writes.
+            /// The id and partition of each acknowledged write. "" means that it created no partition.
             acked: &'a [(u64, &'a str)],
-            /// Partitions of failed writes.
             failed: &'a [&'a str],
             listed: &'a [(&'a str, u64)],
-            want: (u64, u64),
+            want: (u64, u64), // The numbers of lost and duplicated writes.
         }
         // Ids 10 and 14 were allocated before and after the round, so 11, 12 and 13 must be accounted for.
         let cases = [
@@ -166,14 +164,14 @@ mod tests {
                 want: (1, 1),
             },
             Case {
-                name: "a partition that is gone",
+                name: "an acknowledged partition is not listed",
                 acked: &[(11, "a"), (12, ""), (13, "c")],
                 failed: &[],
                 listed: &[("a", 11)],
                 want: (1, 0),
             },
             Case {
-                name: "a partition under another id",
+                name: "a partition is listed with the wrong id",
                 acked: &[(11, "a"), (12, ""), (13, "")],
                 failed: &[],
                 listed: &[("a", 12)],
@@ -187,7 +185,7 @@ mod tests {
                 want: (0, 1),
             },
             Case {
-                name: "a counter that went back",
+                name: "an id returned again after the round",
                 acked: &[(11, ""), (12, ""), (13, ""), (14, "")],
                 failed: &[],
                 listed: &[],
@@ -239,8 +237,8 @@ mod tests {
                 &[("a", 1), ("b", 1)],
                 (0, 0),
             ),
-            ("lost", &["a", "b"], &[("b", 1)], (1, 0)),
-            ("duplicated twice", &["a"], &[("a", 3)], (0, 2)),
+            ("a lost put", &["a", "b"], &[("b", 1)], (1, 0)),
+            ("a put applied three times", &["a"], &[("a", 3)], (0, 2)),
             (
                 "an unacknowledged key may exist",
                 &["a"],

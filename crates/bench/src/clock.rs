@@ -11,7 +11,6 @@ pub fn now_ns() -> u64 {
     SystemClock.monotonic_ns()
 }
 
-/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 pub(crate) fn ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

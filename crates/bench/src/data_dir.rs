@@ -1,4 +1,4 @@
-//! The directory for the members' data and logs.
+//! The directory for the benchmarked cluster's data and logs.
 
 use std::path::{Path, PathBuf};
 
@@ -8,42 +8,42 @@ use crate::error::BenchError;
 use crate::progress::Progress;
 
 pub(crate) enum DataDir {
-    /// Removed at the end, unless the run was not clean.
+    /// Removed at the end, unless the benchmark had failures, whose logs are then needed.
     Temporary(TempDir),
     /// Named by the user, and always kept.
-    Given(PathBuf),
+    UserSpecified(PathBuf),
 }
 
 impl DataDir {
-    pub(crate) fn new(given: Option<&Path>) -> Result<Self, BenchError> {
-        let Some(given) = given else {
+    pub(crate) fn new(path: Option<&Path>) -> Result<Self, BenchError> {
+        let Some(path) = path else {
             let created = TempDir::with_prefix("quorate-bench-");
             return created
                 .map(Self::Temporary)
                 .map_err(|cause| BenchError::io("make a temporary directory", cause));
         };
-        let what = || format!("use the directory {}", given.display());
-        std::fs::create_dir_all(given).map_err(|cause| BenchError::io(what(), cause))?;
-        let mut entries = std::fs::read_dir(given).map_err(|cause| BenchError::io(what(), cause))?;
+        let what = || format!("use the directory {}", path.display());
+        std::fs::create_dir_all(path).map_err(|cause| BenchError::io(what(), cause))?;
+        let mut entries = std::fs::read_dir(path).map_err(|cause| BenchError::io(what(), cause))?;
         if entries.next().is_some() {
             return Err(BenchError::Usage(format!(
                 "--dir {} is not empty; name another directory",
-                given.display()
+                path.display()
             )));
         }
-        Ok(Self::Given(given.to_owned()))
+        Ok(Self::UserSpecified(path.to_owned()))
     }
 
     pub(crate) fn path(&self) -> &Path {
         match self {
             Self::Temporary(directory) => directory.path(),
-            Self::Given(directory) => directory,
+            Self::UserSpecified(directory) => directory,
         }
     }
 
-    pub(crate) fn finish(self, clean: bool, progress: &Progress) {
+    pub(crate) fn finish(self, succeeded: bool, progress: &Progress) {
         if let Self::Temporary(directory) = self
-            && !clean
+            && !succeeded
         {
             progress(format!(
                 "data and logs are kept in {}",

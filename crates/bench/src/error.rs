@@ -26,7 +26,7 @@ pub enum BenchError {
     },
     /// A system did not reach a stable state in time.
     #[error("{system} did not settle within {after_s} s: {why}")]
-    Unsettled {
+    NotReady {
         /// The name of the system.
         system: String,
         /// How long the benchmark waited, in seconds.
@@ -34,7 +34,7 @@ pub enum BenchError {
         /// The condition that was not met.
         why: String,
     },
-    /// The etcd to compare with failed.
+    /// An etcd process, or a call to etcd's API, failed.
     #[error("etcd: {0}")]
     Etcd(String),
     /// An operation on a file, directory, process or thread failed.
@@ -60,9 +60,9 @@ impl BenchError {
         }
     }
 
-    /// A system that did not settle within `max_wait`.
-    pub fn unsettled(system: &str, max_wait: Duration, why: impl Into<String>) -> Self {
-        Self::Unsettled {
+    /// The error for a system that did not become stable within `max_wait`.
+    pub fn not_ready(system: &str, max_wait: Duration, why: impl Into<String>) -> Self {
+        Self::NotReady {
             system: system.to_owned(),
             after_s: max_wait.as_secs(),
             why: why.into(),

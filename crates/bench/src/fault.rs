@@ -6,12 +6,12 @@ use std::str::FromStr;
 /// What happens to the leader in each round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaderFault {
-    /// SIGKILL: the process dies immediately.
-    Kill,
-    /// SIGTERM: an orderly shutdown, as in a rolling restart.
-    Term,
-    /// SIGSTOP: the process and its sockets remain, but it does not respond.
-    Stop,
+    /// The process dies immediately.
+    Sigkill,
+    /// The process shuts down gracefully, as in a rolling restart.
+    Sigterm,
+    /// The process and its sockets remain, but it does not respond.
+    Sigstop,
     /// Leadership is transferred on request. No process stops.
     Transfer,
     /// No fault. Measures the gaps that the machine itself causes, as a baseline.
@@ -31,28 +31,34 @@ pub enum GapRule {
 
 impl LeaderFault {
     /// All faults, in the order in which they are documented.
-    pub const ALL: [Self; 5] = [Self::Kill, Self::Term, Self::Stop, Self::Transfer, Self::None];
+    pub const ALL: [Self; 5] = [
+        Self::Sigkill,
+        Self::Sigterm,
+        Self::Sigstop,
+        Self::Transfer,
+        Self::None,
+    ];
 
     /// The name used on the command line and in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Kill => "kill",
-            Self::Term => "term",
-            Self::Stop => "stop",
+            Self::Sigkill => "kill",
+            Self::Sigterm => "term",
+            Self::Sigstop => "stop",
             Self::Transfer => "transfer",
             Self::None => "none",
         }
     }
 
     pub(crate) fn ends_a_process(self) -> bool {
-        matches!(self, Self::Kill | Self::Term)
+        matches!(self, Self::Sigkill | Self::Sigterm)
     }
 
     pub(crate) fn gap_rule(self) -> GapRule {
         match self {
-            Self::Kill | Self::Stop => GapRule::FaultToAck,
-            Self::Term | Self::Transfer | Self::None => GapRule::LongestSilence,
+            Self::Sigkill | Self::Sigstop => GapRule::FaultToAck,
+            Self::Sigterm | Self::Transfer | Self::None => GapRule::LongestSilence,
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Computes a round's gap: how long the client went without an acknowledgement.
+//! Computes the gap of a failover benchmark round: how long the client went without an acknowledgement.
 //!
-//! The functions are pure, and the order of the records does not matter.
+//! A silence is the time between two consecutive acknowledgements. The order of the writes does not matter.
 
 use crate::fault::GapRule;
 use crate::record::Write;
@@ -41,8 +41,7 @@ pub(crate) fn first_ack_from_ns(writes: &[Write], from_ns: u64) -> Option<u64> {
     acks.filter(|at_ns| *at_ns >= from_ns).min()
 }
 
-/// The longest time between two consecutive acknowledgements, of which the later came after `from_ns` and the
-/// earlier before `end_ns`.
+/// The longest silence that overlaps `from_ns..end_ns`.
 #[must_use]
 pub fn longest_silence(writes: &[Write], from_ns: u64, end_ns: u64) -> Option<Gap> {
     let mut acks: Vec<u64> = writes.iter().filter_map(Write::acked_ns).collect();
@@ -74,7 +73,7 @@ mod tests {
                 },
                 at_ns => WriteOutcome::Acked {
                     at_ns: *at_ns,
-                    receipt: 0,
+                    returned: 0,
                 },
             },
         };
@@ -82,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn gap_follows_the_rule() {
+    fn gap_is_measured_according_to_its_gap_rule() {
         use GapRule::{FaultToAck, LongestSilence};
         type Case<'a> = (&'a str, GapRule, &'a [(u64, u64)], Option<u64>);
         // Injecting the fault begins at 98 and finishes at 100. The measurement ends at 200.
@@ -119,7 +118,7 @@ mod tests {
                 Some(62),
             ),
             (
-                "silence over the fault",
+                "a silence spans the fault",
                 LongestSilence,
                 &[(90, 95), (101, 120), (121, 125)],
                 Some(25),

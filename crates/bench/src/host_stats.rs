@@ -1,4 +1,4 @@
-//! Reads facts about the machine and its processes: load, memory, processor time and file systems.
+//! Reads statistics of the machine and its processes: load, memory, processor time and file systems.
 //!
 //! A value that cannot be read is reported as unknown or zero. Nothing here fails a benchmark.
 
@@ -12,7 +12,7 @@ const MEMORY_FILE_SYSTEMS: &[&str] = &["tmpfs", "ramfs"];
 
 /// The one-minute load average.
 #[must_use]
-pub fn load() -> Option<f64> {
+pub fn load_average() -> Option<f64> {
     first_number(&std::fs::read_to_string("/proc/loadavg").ok()?)
 }
 
@@ -33,12 +33,10 @@ pub fn unix_ms() -> u64 {
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A process's resident memory, in megabytes.
 pub(crate) fn resident_mb(pid: u32) -> Option<u64> {
     Some(resident_bytes(pid)? >> 20)
 }
 
-/// A process's resident memory, in bytes.
 pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
     status_bytes(pid, "VmRSS:")
 }
@@ -80,7 +78,7 @@ fn parse_cpu_time(stat: &str) -> Option<Duration> {
 }
 
 /// Measures over `time` how many cores each process keeps busy.
-pub(crate) async fn busy(pids: &[u32], time: Duration) -> Vec<f64> {
+pub(crate) async fn busy_cores(pids: &[u32], time: Duration) -> Vec<f64> {
     let cpu_times = || -> Vec<Duration> {
         let times = pids.iter().map(|pid| cpu_time(*pid).unwrap_or_default());
         times.collect()
@@ -100,7 +98,7 @@ pub fn file_system(directory: &Path) -> Option<String> {
     file_system_of(&std::fs::read_to_string("/proc/self/mounts").ok()?, &directory)
 }
 
-pub(crate) fn is_memory(file_system: &str) -> bool {
+pub(crate) fn is_in_memory(file_system: &str) -> bool {
     MEMORY_FILE_SYSTEMS.contains(&file_system)
 }
 
@@ -138,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_innermost_mount_holds_a_directory() {
+    fn file_system_is_taken_from_the_innermost_mount() {
         let mounts = "/dev/a / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/b /tmp/disk xfs rw 0 0\n";
         for (directory, want) in [
             ("/home", "ext4"),

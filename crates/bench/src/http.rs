@@ -22,9 +22,10 @@ pub(crate) async fn get(address: &str, path: &str) -> io::Result<String> {
 pub(crate) struct Metrics(String);
 
 impl Metrics {
-    pub(crate) async fn of(process: &Process) -> Result<Self, BenchError> {
-        let page = get(&process.http_address(), "/metrics").await;
-        page.map(Self)
+    pub(crate) async fn fetch(process: &Process) -> Result<Self, BenchError> {
+        let response = get(&process.http_address(), "/metrics").await;
+        response
+            .map(Self)
             .map_err(|cause| BenchError::io(format!("read the metrics of replica {}", process.name()), cause))
     }
 
@@ -45,9 +46,9 @@ mod tests {
 
     #[test]
     fn sum_adds_all_series_of_a_metric() {
-        let page = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n# HELP quorate_free Help.\n# TYPE quorate_free gauge\n\
+        let response = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n# HELP quorate_free Help.\n# TYPE quorate_free gauge\n\
                     quorate_free{kind=\"a\"} 3\nquorate_free{kind=\"b c\"} 4\nquorate_freedom 7\nquorate_term 2\n# EOF\n";
-        let metrics = Metrics(page.to_owned());
+        let metrics = Metrics(response.to_owned());
         for (name, want) in [("quorate_free", 7.0), ("quorate_term", 2.0), ("quorate", 0.0)] {
             assert!((metrics.sum(name) - want).abs() < f64::EPSILON, "{name}");
         }

@@ -1,5 +1,5 @@
-//! Formats a report as JSON lines, one per system and fault, so that a file of many runs can be read line by
-//! line.
+//! Formats the failover benchmark's report as JSON lines, one per system and fault. A gap is the client's
+//! write outage after a fault. The keys are stable, so some differ from the names of their fields.
 
 use serde_json::{Map, Value, json};
 
@@ -37,7 +37,7 @@ fn line(result: &FaultResult, environment: &Environment) -> Value {
         "unrecovered": result.unrecovered,
         "unrest": result.extra_election_rounds,
         "late_sends": result.late_sends,
-        "latest_send_ms": result.latest_send_ms,
+        "latest_send_ms": result.max_send_delay_ms,
         "leader_mb": result.leader_mb,
         "replicas": environment.replicas,
         "profile": environment.profile,
@@ -47,7 +47,7 @@ fn line(result: &FaultResult, environment: &Environment) -> Value {
         "file_system": environment.file_system,
         "commit": environment.commit,
         "at_unix_ms": environment.at_unix_ms,
-        "each": result.each.iter().map(round_json).collect::<Vec<Value>>(),
+        "each": result.recovered_rounds.iter().map(round_json).collect::<Vec<Value>>(),
     })
 }
 
@@ -64,7 +64,7 @@ fn round_json(round: &RoundFigures) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::tests::outcome;
+    use crate::report::tests::fault_result;
 
     #[test]
     fn json_line_has_the_expected_fields() {
@@ -77,8 +77,8 @@ mod tests {
             ..Environment::default()
         };
         let results = vec![
-            outcome("quorate", "kill", &[8, 9, 40]),
-            outcome("etcd-10-50", "kill", &[]),
+            fault_result("quorate", "kill", &[8, 9, 40]),
+            fault_result("etcd-10-50", "kill", &[]),
         ];
         let lines = Report {
             results,

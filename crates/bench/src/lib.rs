@@ -58,13 +58,13 @@ pub use workers::{WorkerOptions, WorkerReport, workers};
 /// Parts shared with other benchmarks: the clock, schedule, records, percentiles, tables and etcd processes.
 pub mod parts {
     pub use crate::clock::now_ns;
-    pub use crate::etcd::{Endpoint, Member, Members, Timing, wait_until_settled};
+    pub use crate::etcd::{Endpoint, Member, Members, Timing, wait_for_stable_leader};
     pub use crate::fault::GapRule;
     pub use crate::gap::{Gap, gap, longest_silence, recovered_at_ns};
-    pub use crate::host_stats::{cores, cpu_time, file_system, load, peak_resident_bytes, unix_ms};
+    pub use crate::host_stats::{cores, cpu_time, file_system, load_average, peak_resident_bytes, unix_ms};
     pub use crate::open_loop::{OpenLoop, Target};
     pub use crate::percentile::{milliseconds, nearest_rank};
     pub use crate::record::{Records, Write, WriteOutcome};
     pub use crate::system::Leadership;
-    pub use crate::table::aligned;
+    pub use crate::table::text_table;
 }

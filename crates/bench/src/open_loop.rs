@@ -19,18 +19,17 @@ use crate::clock::now_ns;
 use crate::error::BenchError;
 use crate::record::{Records, Write, WriteOutcome};
 
-/// The capacity of the queue of ticks, about four seconds' worth if the runtime stalls. Further ticks are
-/// counted as skipped.
+/// How many due writes (ticks) may be queued while the runtime stalls, about four seconds' worth. Further
+/// writes are counted as skipped.
 const QUEUED_TICKS_MAX: usize = 4_096;
 
-/// Where the writes of a round go.
+/// The system that executes the generated writes.
 pub trait Target: Send + Sync + 'static {
     /// Executes write number `sequence`. Returns the system's result, such as an id, or the reason for a
     /// permanent failure.
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>>;
 }
 
-/// When the writes of a loop are due.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
     start_ns: u64,
@@ -92,7 +91,7 @@ impl OpenLoop {
 
     /// A copy of the records of the writes completed so far.
     #[must_use]
-    pub fn so_far(&self) -> Records {
+    pub fn snapshot(&self) -> Records {
         self.lock().clone()
     }
 
@@ -112,8 +111,7 @@ impl OpenLoop {
 
 impl Drop for OpenLoop {
     fn drop(&mut self) {
-        // After `finish`, the dispatcher has already ended. Otherwise this abandons the round's writes in
-        // flight.
+        // After `finish`, the dispatcher has already ended. Otherwise this abandons the writes in flight.
         self.dispatcher.abort();
     }
 }
@@ -218,7 +216,7 @@ async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
     let result = target.write(tick.sequence).await;
     let at_ns = now_ns();
     let outcome = match result {
-        Ok(receipt) => WriteOutcome::Acked { at_ns, receipt },
+        Ok(returned) => WriteOutcome::Acked { at_ns, returned },
         Err(why) => WriteOutcome::Failed { why },
     };
     Write {
@@ -271,7 +269,7 @@ mod tests {
         assert!(
             records
                 .acked()
-                .all(|(sequence, receipt)| sequence == receipt && sequence % 7 != 3)
+                .all(|(sequence, returned)| sequence == returned && sequence % 7 != 3)
         );
         assert!(
             records

@@ -36,7 +36,7 @@ pub struct Options {
     pub commit: String,
 }
 
-/// The most objects that still leave catalog capacity for a round's own collections.
+/// The most objects that still leave catalog capacity for the collections that each round creates.
 const OBJECTS_MAX: u64 = {
     let capacity = GENERAL_CAPACITY_MAX - ROUND_CAPACITY;
     let collections = COLLECTIONS_MAX as u64 - ROUND_CAPACITY;
@@ -46,7 +46,7 @@ const OBJECTS_MAX: u64 = {
         collections
     }
 };
-/// Three copies of this much ballast fit on a machine of reasonable size.
+/// Three replicas with this much filler data (ballast) fit on a machine of reasonable size.
 const BALLAST_MB_MAX: u64 = 16_384;
 const ROUNDS_MAX: u32 = 100_000;
 
@@ -100,7 +100,7 @@ mod tests {
             program: "quorate".into(),
             replicas: 3,
             rounds: 1,
-            faults: vec![LeaderFault::Kill],
+            faults: vec![LeaderFault::Sigkill],
             profile: None,
             directory: None,
             objects: 100_000,

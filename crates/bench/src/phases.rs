@@ -1,4 +1,4 @@
-//! The steps of a failover, timed from the fault.
+//! Times the steps of a failover (such as `detected` and `elected`) from the fault that a benchmark injected.
 //!
 //! The new leader and the benchmark both read this machine's `CLOCK_MONOTONIC`, so their times can be
 //! subtracted. A step from before the fault belongs to an earlier failover and is ignored.
@@ -59,12 +59,12 @@ mod tests {
             sequence: 0,
             due_ns: 0,
             sent_ns: 0,
-            outcome: WriteOutcome::Acked { at_ns, receipt: 0 },
+            outcome: WriteOutcome::Acked { at_ns, returned: 0 },
         }
     }
 
     #[test]
-    fn steps_after_the_fault() {
+    fn steps_are_timed_from_the_fault_and_earlier_ones_are_ignored() {
         let steps = [
             ("elected".to_owned(), 140),
             ("detected".to_owned(), 120),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn summaries_are_in_order_of_time() {
+    fn summary_orders_steps_by_median_time() {
         let ms = |name: &str, ms: u64| (name.to_owned(), ms * 1_000_000);
         let rounds = [
             vec![ms("detected", 1), ms("elected", 5)],

@@ -9,26 +9,26 @@ pub type Progress = Arc<dyn Fn(String) + Send + Sync>;
 /// Reports the progress of a long task after each tenth of it.
 pub(crate) struct ProgressMeter<'a> {
     progress: &'a Progress,
-    what: &'static str,
+    task_name: &'static str,
     total: u64,
-    tenths: Cell<u64>,
+    reported_tenths: Cell<u64>,
 }
 
 impl<'a> ProgressMeter<'a> {
-    pub(crate) fn new(progress: &'a Progress, what: &'static str, total: u64) -> Self {
+    pub(crate) fn new(progress: &'a Progress, task_name: &'static str, total: u64) -> Self {
         Self {
             progress,
-            what,
+            task_name,
             total,
-            tenths: Cell::new(0),
+            reported_tenths: Cell::new(0),
         }
     }
 
     /// Reports progress if `done` has reached the next tenth of the total.
-    pub(crate) fn show(&self, done: u64) {
+    pub(crate) fn update(&self, done: u64) {
         let tenths = (done * 10).checked_div(self.total).unwrap_or(10);
-        if tenths > self.tenths.replace(tenths) {
-            (self.progress)(format!("{}: {done} of {}", self.what, self.total));
+        if tenths > self.reported_tenths.replace(tenths) {
+            (self.progress)(format!("{}: {done} of {}", self.task_name, self.total));
         }
     }
 }
@@ -46,7 +46,7 @@ mod tests {
         let progress: Progress =
             Arc::new(move |line| sink.lock().unwrap_or_else(PoisonError::into_inner).push(line));
         let meter = ProgressMeter::new(&progress, "loading", 1_000);
-        (1..=1_000).for_each(|done| meter.show(done));
+        (1..=1_000).for_each(|done| meter.update(done));
         let lines = lines.lock().unwrap_or_else(PoisonError::into_inner);
         assert_eq!(lines.len(), 10);
         assert_eq!(lines[0], "loading: 100 of 1000");

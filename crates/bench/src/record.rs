@@ -33,7 +33,7 @@ pub enum WriteOutcome {
         /// When the response arrived.
         at_ns: u64,
         /// The value that the system returned, such as an id.
-        receipt: u64,
+        returned: u64,
     },
     /// The caller got an error.
     Failed {
@@ -59,15 +59,15 @@ impl Records {
         &self.writes
     }
 
-    /// Sequence and receipt of each acknowledged write.
+    /// The sequence number and returned value of each acknowledged write.
     pub fn acked(&self) -> impl Iterator<Item = (u64, u64)> {
         self.writes.iter().filter_map(|write| match write.outcome {
-            WriteOutcome::Acked { receipt, .. } => Some((write.sequence, receipt)),
+            WriteOutcome::Acked { returned, .. } => Some((write.sequence, returned)),
             WriteOutcome::Failed { .. } => None,
         })
     }
 
-    /// Sequence and reason of each failed write.
+    /// The sequence number and error of each failed write.
     pub fn failed(&self) -> impl Iterator<Item = (u64, &str)> {
         self.writes.iter().filter_map(|write| match &write.outcome {
             WriteOutcome::Failed { why } => Some((write.sequence, why.as_str())),
@@ -108,7 +108,7 @@ mod tests {
     fn write(due_ns: u64, sent_ns: u64) -> Write {
         let outcome = WriteOutcome::Acked {
             at_ns: sent_ns + 1,
-            receipt: 0,
+            returned: 0,
         };
         Write {
             sequence: 0,

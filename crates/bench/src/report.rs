@@ -82,25 +82,25 @@ impl RoundFigures {
 /// The figures of one system under one fault.
 #[derive(Debug, Clone)]
 pub struct FaultResult {
-    /// `quorate`, or `etcd` followed by its timing.
+    /// `quorate`, or `etcd-HEARTBEAT-ELECTION` with both timeouts in milliseconds.
     pub system: String,
     /// The fault, or `restart`.
     pub fault: String,
     /// Rounds that were run.
     pub rounds: u64,
     /// The rounds that recovered, in chronological order.
-    pub each: Vec<RoundFigures>,
+    pub recovered_rounds: Vec<RoundFigures>,
     /// The percentiles of their gaps.
     pub gap_ms: Option<Percentiles>,
     /// The number of rounds in which the machine did not stall for 10 ms or more.
     pub stall_free_rounds: u64,
-    /// The percentiles of those rounds alone.
+    /// The percentiles of the gaps in the stall-free rounds.
     pub stall_free_gap_ms: Option<Percentiles>,
     /// Milliseconds from the fault to each step, in order of time.
     pub phases_ms: Vec<(String, Percentiles)>,
     /// Writes that were sent.
     pub writes: u64,
-    /// Of these, calls that ended with an error.
+    /// Writes that ended with an error.
     pub failed_calls: u64,
     /// The error of the first failed call.
     pub first_failure: Option<String>,
@@ -112,10 +112,10 @@ pub struct FaultResult {
     pub unrecovered: u64,
     /// Rounds in which the Raft term rose by more than one: an election failed, or leadership changed again.
     pub extra_election_rounds: u64,
-    /// Writes that were sent more than one period late, or never.
+    /// Writes that were sent more than a millisecond late, or never.
     pub late_sends: u64,
     /// The longest delay in sending a write, in milliseconds.
-    pub latest_send_ms: f64,
+    pub max_send_delay_ms: f64,
     /// The leader's resident memory at the fault, in megabytes: the maximum over all rounds.
     pub leader_mb: Option<u64>,
 }
@@ -131,7 +131,7 @@ impl FaultResult {
             system: system.to_owned(),
             fault: fault.to_owned(),
             rounds: rounds.len() as u64,
-            each: rounds.iter().filter_map(RoundFigures::from_round).collect(),
+            recovered_rounds: rounds.iter().filter_map(RoundFigures::from_round).collect(),
             gap_ms: Percentiles::of_ns(&gaps_ns),
             stall_free_rounds: stall_free.len() as u64,
             stall_free_gap_ms: Percentiles::of_ns(&stall_free_gaps_ns),
@@ -144,7 +144,7 @@ impl FaultResult {
             unrecovered: sum(|round| u64::from(round.gap.is_none())),
             extra_election_rounds: sum(|round| u64::from(round.had_extra_election)),
             late_sends: sum(|round| round.late_sends),
-            latest_send_ms: milliseconds(rounds.iter().map(|round| round.max_delay_ns).max().unwrap_or(0)),
+            max_send_delay_ms: milliseconds(rounds.iter().map(|round| round.max_delay_ns).max().unwrap_or(0)),
             leader_mb: rounds.iter().filter_map(|round| round.leader_mb).max(),
         }
     }
@@ -203,7 +203,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::checker::Anomalies;
 
-    pub(crate) fn outcome(system: &str, fault: &str, gaps_ms: &[u64]) -> FaultResult {
+    pub(crate) fn fault_result(system: &str, fault: &str, gaps_ms: &[u64]) -> FaultResult {
         let step = |ms: u64| {
             vec![
                 ("detected".to_owned(), ms * 200_000),
@@ -270,7 +270,7 @@ pub(crate) mod tests {
             (
                 result.unrecovered,
                 result.extra_election_rounds,
-                result.each.len()
+                result.recovered_rounds.len()
             ),
             (1, 1, 1)
         );
@@ -288,7 +288,7 @@ pub(crate) mod tests {
     #[test]
     fn only_quorate_results_decide_whether_a_run_is_clean() {
         let clean = Report {
-            results: vec![outcome("quorate", "kill", &[9])],
+            results: vec![fault_result("quorate", "kill", &[9])],
             ..Report::default()
         };
         assert!(clean.is_clean());
@@ -315,7 +315,7 @@ pub(crate) mod tests {
             (
                 "a duplicated write in etcd",
                 |report| {
-                    let mut etcd = outcome("etcd-10-50", "kill", &[99]);
+                    let mut etcd = fault_result("etcd-10-50", "kill", &[99]);
                     etcd.duplicated = 1;
                     report.results.push(etcd);
                 },
@@ -330,13 +330,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn ratios_are_of_medians_of_the_same_fault() {
+    fn ratios_compare_median_gaps_under_the_same_fault() {
         let results = vec![
-            outcome("quorate", "kill", &[10, 10, 70]),
-            outcome("quorate", "stop", &[500]),
-            outcome("etcd-10-50", "kill", &[80, 90, 100]),
-            outcome("etcd-100-1000", "stop", &[1_500]),
-            outcome("etcd-100-1000", "term", &[2]),
+            fault_result("quorate", "kill", &[10, 10, 70]),
+            fault_result("quorate", "stop", &[500]),
+            fault_result("etcd-10-50", "kill", &[80, 90, 100]),
+            fault_result("etcd-100-1000", "stop", &[1_500]),
+            fault_result("etcd-100-1000", "term", &[2]),
         ];
         let ratios = Report {
             results,

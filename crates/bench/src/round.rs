@@ -17,8 +17,7 @@ use crate::phases::{Steps, after_fault};
 use crate::stall_monitor::StallMonitor;
 use crate::system::System;
 
-/// The interval between writes.
-pub(crate) const PERIOD: Duration = Duration::from_millis(1);
+pub(crate) const WRITE_INTERVAL: Duration = Duration::from_millis(1);
 /// The minimum number of acknowledged writes before the fault.
 const WARM_UP_WRITES: usize = 200;
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,11 +29,10 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// outage.
 const TIME_AFTER_RECOVERY: Duration = Duration::from_millis(200);
 
-/// How long a leader stays paused by SIGSTOP. If it resumed sooner, it would count as falsely suspected, and
-/// the failure detector would back off for the next round.
-const FROZEN_MIN: Duration = Duration::from_secs(1);
+/// How long a leader stays paused by SIGSTOP. If it resumed sooner, its peers would conclude that they had
+/// suspected it wrongly, and would lengthen their failure timeouts for the next round.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The measurements of one round.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     /// `None` if no write sent after the fault was acknowledged.
@@ -56,24 +54,24 @@ pub(crate) struct Round {
     pub(crate) leader_mb: Option<u64>,
 }
 
-/// Runs one round of `fault`. The system may take `max_wait` to settle, both before and after the fault.
+/// Runs one round of `fault`. The system may take `max_wait` to become stable, before and after it.
 pub(crate) async fn run(
     system: &dyn System,
     fault: LeaderFault,
     max_wait: Duration,
     monitor: &StallMonitor,
 ) -> Result<Round, BenchError> {
-    system.settle(max_wait).await?;
-    let target = system.begin().await?;
-    let load = OpenLoop::start(target, PERIOD)?;
+    system.wait_until_stable(max_wait).await?;
+    let target = system.start_round().await?;
+    let load = OpenLoop::start(target, WRITE_INTERVAL)?;
     let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_WRITES).then_some(()));
     if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
-        return Err(BenchError::unsettled(
+        return Err(BenchError::not_ready(
             system.name(),
             WARM_UP_TIMEOUT,
             format!(
                 "too few writes were acknowledged during warm-up; first failure: {:?}",
-                first_failure(&load.so_far())
+                first_failure(&load.snapshot())
             ),
         ));
     }
@@ -81,7 +79,7 @@ pub(crate) async fn run(
     sleep(JITTER.mul_f64(random_fraction())).await;
     // Find the leader only now: with a 50 ms election timeout, a stall during the warm-up is enough to change
     // it.
-    let before = system.settle(max_wait).await?;
+    let before = system.wait_until_stable(max_wait).await?;
     let leader_mb = system.pid(before.leader).and_then(crate::host_stats::resident_mb);
 
     // The gap starts before the signal is sent, and only a write sent after the signal can end it.
@@ -99,14 +97,14 @@ pub(crate) async fn run(
     };
     let recovered = load.wait_for(|records| recovered_at_ns(records.writes(), injected_ns));
     let recovered = timeout(RECOVERY_TIMEOUT, recovered).await.ok().flatten();
-    system.ended(fault, before.leader).await?;
+    system.wait_for_exit(fault, before.leader).await?;
     if fault.ends_a_process() {
         monitor.member_exited();
     }
     sleep(TIME_AFTER_RECOVERY).await;
     let end_ns = now_ns();
     let steps = if recovered.is_some() && fault != LeaderFault::None {
-        system.steps(before).await?
+        system.failover_steps(before).await?
     } else {
         Vec::new()
     };
@@ -116,11 +114,11 @@ pub(crate) async fn run(
     let next_ack = load.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
     // A timeout here is not an error: the outage then shows in the gap, or in the check of the records.
     let _ = timeout(RECOVERY_TIMEOUT, next_ack).await;
-    if fault == LeaderFault::Stop {
-        sleep(FROZEN_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
+    if fault == LeaderFault::Sigstop {
+        sleep(PAUSE_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
     }
-    system.repair(fault, before.leader)?;
-    let after = system.settle(max_wait).await?;
+    system.restore(fault, before.leader)?;
+    let after = system.wait_until_stable(max_wait).await?;
     let records = load.finish().await?;
     let anomalies = system.check(&records).await?;
     let writes = records.writes();
@@ -132,7 +130,7 @@ pub(crate) async fn run(
         fault_ns,
         steps: after_fault(&steps, fault_ns, writes),
         writes: writes.len() as u64,
-        late_sends: records.late(ns(PERIOD)),
+        late_sends: records.late(ns(WRITE_INTERVAL)),
         max_delay_ns: records.max_delay_ns(),
         failed: records.failed().count() as u64 + u64::from(transfer_error.is_some()),
         first_failure: transfer_error.or_else(|| first_failure(&records)),

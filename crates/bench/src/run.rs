@@ -12,19 +12,17 @@ use crate::fault::LeaderFault;
 use crate::host_stats;
 use crate::options::Options;
 use crate::progress::Progress;
-use crate::quorate::{self, ballast, objects, restart_times};
+use crate::quorate::{self, measure_restarts};
 use crate::report::{Environment, FaultResult, Report};
 use crate::round::{self, Round};
 use crate::stall_monitor::StallMonitor;
 use crate::system::System;
 
-/// How long a system may take to settle. Each gigabyte that a restarted member must load adds to it.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-const SETTLE_TIMEOUT_PER_GB: Duration = Duration::from_secs(120);
-/// Restarts that `--restart-time` measures.
-const RESTARTS: u32 = 5;
-/// Rounds between two lines of progress.
-const PROGRESS_EVERY: u32 = 10;
+/// How long a system may take to become stable. It grows with the ballast (filler data) to be reloaded.
+const STABLE_TIMEOUT: Duration = Duration::from_secs(60);
+const STABLE_TIMEOUT_PER_GB: Duration = Duration::from_secs(120);
+const MEASURED_RESTARTS: u32 = 5;
+const ROUNDS_PER_PROGRESS_LINE: u32 = 10;
 
 /// Runs the failover benchmark and reports its progress. Dropping the future kills the processes that it
 /// started.
@@ -48,7 +46,7 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
             ballast_mb: options.ballast_mb,
             commit: options.commit.clone(),
             cores: host_stats::cores(),
-            load_before: host_stats::load(),
+            load_before: host_stats::load_average(),
             file_system: host_stats::file_system(data_dir.path()),
             ..Environment::default()
         },
@@ -69,10 +67,10 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
         data_dir.path().display()
     ));
     if options.objects > 0 {
-        objects(&cluster, options.objects, progress).await?;
+        quorate::create_objects(&cluster, options.objects, progress).await?;
     }
     if options.ballast_mb > 0 {
-        ballast(&cluster, options.ballast_mb, progress).await?;
+        quorate::create_ballast(&cluster, options.ballast_mb, progress).await?;
     }
     let mut etcd_clusters: Vec<Box<dyn System>> = Vec::new();
     if let Some(program) = &options.compare_etcd {
@@ -92,7 +90,7 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
         etcd.stop().await;
     }
     data_dir.finish(report.is_clean(), progress);
-    report.environment.load_after = host_stats::load();
+    report.environment.load_after = host_stats::load_average();
     report.environment.at_unix_ms = host_stats::unix_ms();
     Ok(report)
 }
@@ -105,7 +103,7 @@ async fn measure(
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), BenchError> {
-    let max_wait = settle_timeout(options.ballast_mb);
+    let max_wait = stable_timeout(options.ballast_mb);
     let systems: Vec<&dyn System> = std::iter::once(cluster as &dyn System)
         .chain(etcd_clusters.iter().map(|etcd| &**etcd))
         .collect();
@@ -131,7 +129,7 @@ async fn measure(
     }
     result?;
     if options.restart_time {
-        let durations_ns = restart_times(cluster, RESTARTS, max_wait).await?;
+        let durations_ns = measure_restarts(cluster, MEASURED_RESTARTS, max_wait).await?;
         report
             .results
             .push(FaultResult::of_restarts(cluster.name(), durations_ns));
@@ -149,7 +147,7 @@ fn report_round(
     progress: &Progress,
 ) {
     let is_bad = round.gap.is_none() || round.failed + round.anomalies.lost + round.anomalies.duplicated > 0;
-    if !is_bad && number != 1 && number != rounds && !number.is_multiple_of(PROGRESS_EVERY) {
+    if !is_bad && number != 1 && number != rounds && !number.is_multiple_of(ROUNDS_PER_PROGRESS_LINE) {
         return;
     }
     let gap = round.gap_ns().map_or_else(
@@ -163,9 +161,9 @@ fn report_round(
     ));
 }
 
-fn settle_timeout(ballast_mb: u64) -> Duration {
+fn stable_timeout(ballast_mb: u64) -> Duration {
     let gigabytes = u32::try_from(ballast_mb.div_ceil(1_024)).unwrap_or(u32::MAX);
-    SETTLE_TIMEOUT.saturating_add(SETTLE_TIMEOUT_PER_GB.saturating_mul(gigabytes))
+    STABLE_TIMEOUT.saturating_add(STABLE_TIMEOUT_PER_GB.saturating_mul(gigabytes))
 }
 
 #[cfg(test)]
@@ -173,9 +171,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settle_timeout_grows_with_ballast() {
+    fn stable_timeout_grows_with_ballast() {
         for (ballast_mb, seconds) in [(0, 60), (1, 180), (1_024, 180), (1_025, 300)] {
-            assert_eq!(settle_timeout(ballast_mb).as_secs(), seconds);
+            assert_eq!(stable_timeout(ballast_mb).as_secs(), seconds);
         }
     }
 }

@@ -29,12 +29,11 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long all sessions may take to open or to resume.
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(600);
 const KEEP_ALIVES_PER_TTL: u32 = 3;
-/// A replica's connection limit, less a few for clients other than the workers.
+/// A replica's connection limit, minus a few connections for clients other than the workers.
 const CONNECTIONS_MAX: usize = 16_000;
 /// File descriptors that a replica needs besides the workers' connections.
 const OTHER_FILES: usize = 500;
-/// The bucket width of the histogram of resume times, in milliseconds.
-const BUCKET_MS: u64 = 100;
+const HISTOGRAM_BUCKET_MS: u64 = 100;
 
 /// The options of the sessions benchmark.
 #[derive(Debug, Clone)]
@@ -68,11 +67,11 @@ pub struct SessionReport {
     /// killed.
     pub resumed_ms: Option<Percentiles>,
     /// The number of sessions that resumed in each 100 ms after the kill.
-    pub resumed: Vec<usize>,
+    pub resumed_histogram: Vec<usize>,
     /// The number of sessions that did not survive the failover.
     pub lost: usize,
     options: SessionOptions,
-    load: [Option<f64>; 2],
+    load: [Option<f64>; 2], // The load average before and after the run.
     at_unix_ms: u64,
 }
 
@@ -103,7 +102,7 @@ impl SessionReport {
                  {:>12} sessions lost",
                 times.p50, times.p90, times.max, self.lost
             );
-            let counts: Vec<String> = self.resumed.iter().map(usize::to_string).collect();
+            let counts: Vec<String> = self.resumed_histogram.iter().map(usize::to_string).collect();
             let _ = writeln!(
                 text,
                 "sessions resumed in each 100 ms after the kill: {}",
@@ -125,7 +124,7 @@ impl SessionReport {
             "workers_cores": self.workers_cores,
             "bytes_per_session": self.bytes_per_session,
             "resumed_ms": self.resumed_ms.map(Percentiles::json),
-            "resumed_per_100_ms": self.resumed,
+            "resumed_per_100_ms": self.resumed_histogram,
             "lost": self.lost,
             "replicas": self.options.replicas,
             "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
@@ -151,7 +150,7 @@ async fn measure_sessions(
 ) -> Result<SessionReport, BenchError> {
     options.check(open_files_max())?;
     let data_dir = DataDir::new(None)?;
-    let load_before = host_stats::load();
+    let load_before = host_stats::load_average();
     let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
     let cluster = Cluster::start(plan).await?;
     let leader = leader(&cluster).await?;
@@ -168,7 +167,7 @@ async fn measure_sessions(
         arguments: &[],
     };
     pool.spawn(&spec, options.replicas)?;
-    pool.settled(options.sessions, SESSIONS_TIMEOUT).await?;
+    pool.wait_for_sessions(options.sessions, SESSIONS_TIMEOUT).await?;
     progress(format!("{} sessions are open", options.sessions));
 
     // Wait one interval, so that the keepalives of sessions that opened together have spread out.
@@ -183,7 +182,7 @@ async fn measure_sessions(
         .collect();
     let workers: Vec<u32> = pool.pids().collect();
     let all: Vec<u32> = replicas.iter().chain(&workers).copied().collect();
-    let mut cores = host_stats::busy(&all, options.time).await;
+    let mut cores = host_stats::busy_cores(&all, options.time).await;
     let workers_cores = cores.split_off(replicas.len()).iter().sum();
     let bytes = memory(leader).saturating_sub(bytes_before);
     progress(format!("the leader keeps {:.2} cores busy", cores[0]));
@@ -193,7 +192,7 @@ async fn measure_sessions(
         pool.reset_status();
         let killed_ns = now_ns();
         leader.kill()?;
-        let status = pool.settled(options.sessions, SESSIONS_TIMEOUT).await?;
+        let status = pool.wait_for_sessions(options.sessions, SESSIONS_TIMEOUT).await?;
         let remaining = session_count(&cluster).await?;
         // A worker may not learn until its next request that its session has ended, so also count the
         // sessions that are missing on the new leader.
@@ -213,10 +212,10 @@ async fn measure_sessions(
         workers_cores,
         bytes_per_session: bytes / options.sessions as u64,
         resumed_ms: Percentiles::of_ns(&resumed_ns),
-        resumed: histogram(&resumed_ns),
+        resumed_histogram: histogram(&resumed_ns),
         lost,
         options: options.clone(),
-        load: [load_before, host_stats::load()],
+        load: [load_before, host_stats::load_average()],
         at_unix_ms: host_stats::unix_ms(),
     })
 }
@@ -233,7 +232,7 @@ fn memory(process: &Process) -> u64 {
 }
 
 async fn session_count(cluster: &Cluster) -> Result<usize, BenchError> {
-    let metrics = Metrics::of(leader(cluster).await?).await?;
+    let metrics = Metrics::fetch(leader(cluster).await?).await?;
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -245,7 +244,7 @@ async fn session_count(cluster: &Cluster) -> Result<usize, BenchError> {
 fn histogram(times_ns: &[u64]) -> Vec<usize> {
     let mut buckets = Vec::new();
     for at_ns in times_ns {
-        let bucket = usize::try_from(at_ns / (BUCKET_MS * 1_000_000)).unwrap_or(usize::MAX);
+        let bucket = usize::try_from(at_ns / (HISTOGRAM_BUCKET_MS * 1_000_000)).unwrap_or(usize::MAX);
         if buckets.len() <= bucket {
             buckets.resize(bucket + 1, 0);
         }
@@ -344,7 +343,7 @@ mod tests {
             workers_cores: 0.5,
             bytes_per_session: 4_321,
             resumed_ms: Percentiles::of_ns(&[90_000_000, 120_000_000]),
-            resumed: vec![1, 1],
+            resumed_histogram: vec![1, 1],
             lost: 0,
             options: options(),
             load: [Some(0.5), None],

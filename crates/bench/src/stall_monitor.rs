@@ -38,7 +38,6 @@ const STALLS_MAX: usize = 65_536;
 /// The start and end of a stall, in nanoseconds.
 type Stall = (u64, u64);
 
-/// Owns the two probe threads, and stops them when dropped.
 pub(crate) struct StallMonitor {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -51,7 +50,7 @@ struct Shared {
     exited_ns: AtomicU64,
     stalls: Mutex<Vec<Stall>>,
     /// When the sync in progress started, or 0 if there is none. The sleeping probe needs no such field,
-    /// because a stall that delays it also delays the reader.
+    /// because a stall that delays that probe also delays the thread that would read the field.
     sync_started_ns: AtomicU64,
 }
 
@@ -118,15 +117,14 @@ impl StallMonitor {
         longest_ns(&self.shared.stalls(), from_ns, to_ns)
     }
 
-    /// Records that a member's process has exited. The machine is not quiet until that memory has been
-    /// returned.
+    /// Records that a member's process has exited. That starts `MEMORY_RETURN_DELAY`.
     pub(crate) fn member_exited(&self) {
         self.shared.exited_ns.store(now_ns(), Ordering::Relaxed);
     }
 
     /// Waits, for a limited time, until the machine is quiet. Otherwise a round would measure the
     /// after-effects of the previous one, such as a member loading its state or a virtual machine returning
-    /// memory. Real crashes do not come a second apart.
+    /// memory. Real crashes are too far apart to affect each other.
     pub(crate) async fn wait_until_quiet(&self) {
         let quiet = async {
             loop {

@@ -20,30 +20,29 @@ pub struct Leadership {
     pub(crate) term: u64,
 }
 
-/// A replicated cluster under test.
 pub(crate) trait System: Send + Sync {
-    /// The system's name in reports.
     fn name(&self) -> &str;
 
     /// Waits until all members are running, one is the leader, and the others have caught up with it.
-    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>>;
+    fn wait_until_stable(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>>;
 
     /// Prepares a round, and returns the target of its writes.
-    fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>>;
+    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>>;
 
     /// Injects `fault` at the member `leader`. Returns as soon as a signal is sent, but waits for a transfer
     /// to complete.
     fn inject(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
 
     /// Waits for the member's process to exit, if `fault` ends it. Returns immediately for other faults.
-    fn ended(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
+    fn wait_for_exit(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
 
     /// The steps by which the successor of `leadership` became leader, with their `CLOCK_MONOTONIC` times.
     /// Empty if the system does not report them.
-    fn steps(&self, leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>>;
+    fn failover_steps(&self, leadership: Leadership)
+    -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>>;
 
     /// Restarts or resumes the member after the fault.
-    fn repair(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError>;
+    fn restore(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError>;
 
     /// Checks the round's writes, and then deletes them.
     fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>>;
@@ -51,6 +50,5 @@ pub(crate) trait System: Send + Sync {
     /// The process id of a member, while it runs.
     fn pid(&self, member: usize) -> Option<u32>;
 
-    /// Stops all members.
     fn stop(self: Box<Self>) -> BoxFuture<'static, ()>;
 }

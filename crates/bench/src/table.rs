@@ -30,27 +30,27 @@ impl Report {
         let mut text = String::new();
         let rows: Vec<Vec<String>> = self.results.iter().map(row).collect();
         let _ = writeln!(text, "gap in ms, as the client saw it");
-        text += &aligned(&HEADER.map(str::to_owned), &rows);
-        self.stall_free(&mut text);
-        self.phases(&mut text);
+        text += &text_table(&HEADER.map(str::to_owned), &rows);
+        self.write_stall_free(&mut text);
+        self.write_phases(&mut text);
         let ratios = self.ratios();
         if !ratios.is_empty() {
             let _ = writeln!(text, "\nmedian gap relative to quorate");
             let rows = ratios
                 .into_iter()
                 .map(|(system, fault, ratio)| vec![system, fault, format!("{ratio:.1}x")]);
-            text += &aligned(
+            text += &text_table(
                 &["system", "fault", "ratio"].map(str::to_owned),
                 &rows.collect::<Vec<_>>(),
             );
         }
-        self.remarks(&mut text);
+        self.write_remarks(&mut text);
         let _ = writeln!(text, "\n{}", environment(&self.environment));
         text
     }
 
     /// The results without the rounds in which the machine stalled, if there were any.
-    fn stall_free(&self, text: &mut String) {
+    fn write_stall_free(&self, text: &mut String) {
         let has_stalls = |result: &&FaultResult| result.stall_free_rounds < result.rounds;
         let rows: Vec<Vec<String>> = self
             .results
@@ -65,7 +65,7 @@ impl Report {
             text,
             "\nexcluding rounds in which the machine stalled for {STALL_MS} ms"
         );
-        text.push_str(&aligned(
+        text.push_str(&text_table(
             &HEADER[..7]
                 .iter()
                 .map(|&head| head.to_owned())
@@ -74,7 +74,7 @@ impl Report {
         ));
     }
 
-    fn phases(&self, text: &mut String) {
+    fn write_phases(&self, text: &mut String) {
         for result in self.results.iter().filter(|result| !result.phases_ms.is_empty()) {
             let _ = writeln!(
                 text,
@@ -86,7 +86,7 @@ impl Report {
                 row.extend(percentile_cells(Some(percentiles)));
                 row
             });
-            text.push_str(&aligned(
+            text.push_str(&text_table(
                 &["step", "p50", "p90", "p99", "max"].map(str::to_owned),
                 &rows.collect::<Vec<_>>(),
             ));
@@ -94,7 +94,7 @@ impl Report {
     }
 
     /// Failures, and caveats about the figures.
-    fn remarks(&self, text: &mut String) {
+    fn write_remarks(&self, text: &mut String) {
         let mut remark = |line: String| {
             let _ = writeln!(text, "\n{line}");
         };
@@ -116,9 +116,9 @@ impl Report {
                 ));
             }
             if result.late_sends > 0 {
-                let (late, writes, latest) = (result.late_sends, result.writes, result.latest_send_ms);
+                let (late, writes, delay) = (result.late_sends, result.writes, result.max_send_delay_ms);
                 remark(format!(
-                    "{system} {fault}: {late} of {writes} writes were sent more than 1 ms late, by at most {latest:.1} ms"
+                    "{system} {fault}: {late} of {writes} writes were sent more than 1 ms late, by at most {delay:.1} ms"
                 ));
             }
         }
@@ -126,7 +126,7 @@ impl Report {
             .environment
             .file_system
             .as_deref()
-            .is_some_and(crate::host_stats::is_memory)
+            .is_some_and(crate::host_stats::is_in_memory)
         {
             remark(
                 "the data directory is in memory, where fsync costs nothing; use --dir on a disk".to_owned(),
@@ -195,7 +195,7 @@ fn environment(environment: &Environment) -> String {
 
 /// Renders a borderless table. Columns with text are aligned left, columns of numbers right.
 #[must_use]
-pub fn aligned(head: &[String], rows: &[Vec<String>]) -> String {
+pub fn text_table(head: &[String], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(head).add_rows(rows);
     for column in table.column_iter_mut() {
@@ -211,13 +211,13 @@ pub fn aligned(head: &[String], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::tests::outcome;
+    use crate::report::tests::fault_result;
 
     #[test]
     fn table_has_the_expected_text() {
-        let mut etcd = outcome("etcd-10-50", "kill", &[90]);
+        let mut etcd = fault_result("etcd-10-50", "kill", &[90]);
         etcd.late_sends = 0;
-        let mut quorate = outcome("quorate", "kill", &[8, 9, 40]);
+        let mut quorate = fault_result("quorate", "kill", &[8, 9, 40]);
         quorate.late_sends = 0;
         quorate.stall_free_rounds = 2;
         quorate.stall_free_gap_ms = Percentiles::of_ns(&[8_000_000, 9_000_000]);

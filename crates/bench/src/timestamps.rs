@@ -44,7 +44,7 @@ pub struct TimestampOptions {
     pub replicas: usize,
     /// How long each rate is measured.
     pub time: Duration,
-    /// The number of streams, each with one request in flight.
+    /// The number of clients, each with its own stream and one request in flight.
     pub streams: usize,
     /// How many times the leader is killed.
     pub kills: u32,
@@ -68,7 +68,7 @@ pub struct TimestampReport {
     /// The longest time without a response to a write, at the same kills.
     pub write_gap_ms: Option<Percentiles>,
     options: TimestampOptions,
-    load: [Option<f64>; 2],
+    load: [Option<f64>; 2], // The load average before and after the run.
     at_unix_ms: u64,
 }
 
@@ -140,7 +140,7 @@ async fn measure_timestamps(
 ) -> Result<TimestampReport, BenchError> {
     options.check()?;
     let data_dir = DataDir::new(None)?;
-    let load_before = host_stats::load();
+    let load_before = host_stats::load_average();
     let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
     let cluster = Cluster::start(plan).await?;
     cluster.ready(READY_TIMEOUT).await?;
@@ -194,7 +194,7 @@ async fn measure_timestamps(
         gap_ms: Percentiles::of_ns(&gaps),
         write_gap_ms: Percentiles::of_ns(&write_gaps),
         options: options.clone(),
-        load: [load_before, host_stats::load()],
+        load: [load_before, host_stats::load_average()],
         at_unix_ms: host_stats::unix_ms(),
     })
 }
@@ -218,7 +218,7 @@ impl TimestampOptions {
     }
 }
 
-/// Takes the first timestamp of a client, which also connects it.
+/// Allocates one timestamp, to establish the connection.
 async fn warm_up(client: &Client) -> Result<(), BenchError> {
     let taken = client.timestamps().one().await;
     taken.map(drop).map_err(BenchError::call("allocate a timestamp"))
@@ -228,7 +228,7 @@ async fn take_timestamps(client: Client, count: u32) -> Result<(), quorate_clien
     client.timestamps().take(count).await.map(drop)
 }
 
-/// Writes a log entry: an allocation that carries a request id goes through the log.
+/// Writes a Raft log entry. Unlike `take`, `allocate` sends a request id, so its result is logged.
 async fn write(client: Client) -> Result<(), quorate_client::Error> {
     client.ids().allocate(1).await.map(drop)
 }
@@ -302,8 +302,7 @@ async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Du
     Ok([timestamp, write])
 }
 
-/// Repeats `call`, and returns the longest time between two responses of which the later arrived after the
-/// kill.
+/// Repeats `call`, and returns the longest wait for a response that arrived after the kill.
 async fn longest_gap<T>(killed: &OnceLock<Instant>, call: impl Fn() -> T) -> Result<Duration, BenchError>
 where
     T: Future<Output = Result<(), quorate_client::Error>>,

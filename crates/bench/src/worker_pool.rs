@@ -41,7 +41,7 @@ pub(crate) struct WorkerPool {
     readers: JoinSet<()>,
 }
 
-/// Describes a number of identical workers.
+/// The settings of a group of identical workers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WorkerSpec<'a> {
     /// The value of `quorate worker --kind`.
@@ -94,7 +94,6 @@ impl WorkerPool {
         }
     }
 
-    /// Starts workers, in as many processes as they need.
     pub(crate) fn spawn(&mut self, spec: &WorkerSpec<'_>, replicas: usize) -> Result<(), BenchError> {
         let processes = processes_needed(spec, replicas, open_files_max());
         for index in 0..processes {
@@ -151,15 +150,18 @@ impl WorkerPool {
         Ok(())
     }
 
-    /// Discards what the workers have reported so far.
     pub(crate) fn reset_status(&self) {
         self.shared.update(|status| *status = Status::default());
     }
 
     /// Waits until `count` sessions are confirmed or closed. Fails if a worker process exits.
-    pub(crate) async fn settled(&self, count: usize, max_wait: Duration) -> Result<Status, BenchError> {
+    pub(crate) async fn wait_for_sessions(
+        &self,
+        count: usize,
+        max_wait: Duration,
+    ) -> Result<Status, BenchError> {
         let mut changes = self.shared.changes.subscribe();
-        let settled = async {
+        let all_reported = async {
             loop {
                 {
                     let status = self.shared.lock();
@@ -171,7 +173,7 @@ impl WorkerPool {
                 let _ = changes.changed().await;
             }
         };
-        let why = match timeout(max_wait, settled).await {
+        let why = match timeout(max_wait, all_reported).await {
             Ok(status) if status.exited == 0 => return Ok(status),
             Ok(_) => "a worker process exited; see its error output".to_owned(),
             Err(_) => {
@@ -180,7 +182,7 @@ impl WorkerPool {
                 format!("of {count} sessions, {ready} are confirmed and {closed} have ended")
             }
         };
-        Err(BenchError::unsettled("the workers", max_wait, why))
+        Err(BenchError::not_ready("the workers", max_wait, why))
     }
 
     /// Sends SIGKILL to the process that was started last.

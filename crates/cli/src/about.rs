@@ -37,7 +37,6 @@ struct VersionView {
     commit: &'static str,
 }
 
-/// The commit that this binary was built from.
 pub(crate) fn commit() -> &'static str {
     // A build without a git checkout sets QUORATE_COMMIT; build.rs sets QUORATE_GIT_COMMIT.
     let commits = [option_env!("QUORATE_COMMIT"), option_env!("QUORATE_GIT_COMMIT")];

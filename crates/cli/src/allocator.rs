@@ -15,7 +15,7 @@ const HUGE_PAGE_KIB: std::ffi::c_long = 2_048;
 const MINIMAL_PURGE_SIZE: libmimalloc_sys::mi_option_t = 44;
 const _: () = assert!(
     libmimalloc_sys::_mi_option_last == 47,
-    "another release of mimalloc: look up the number of mi_option_minimal_purge_size in its mimalloc.h"
+    "mimalloc has changed: look up the number of mi_option_minimal_purge_size in its mimalloc.h"
 );
 
 /// Enables huge pages for all memory that is reserved from now on. Call this first.
@@ -24,7 +24,7 @@ const _: () = assert!(
     reason = "the allocator's options can be set through its C interface only"
 )]
 pub(crate) fn use_huge_pages() {
-    // Safety: each call sets one word of the allocator's option table; any thread may do so at any time.
+    // Safety: each call sets one integer in the allocator's option table; any thread may do so at any time.
     unsafe {
         libmimalloc_sys::mi_option_set_enabled(libmimalloc_sys::mi_option_large_os_pages, true);
         libmimalloc_sys::mi_option_set(MINIMAL_PURGE_SIZE, HUGE_PAGE_KIB);

@@ -63,9 +63,9 @@ json_view! {
     }
 }
 
-/// A channel with its segments, as JSON.
+/// A channel with its open (unflushed) segments, as JSON.
 #[derive(Debug, Serialize)]
-struct Described {
+struct ChannelDetails {
     #[serde(flatten)]
     channel: View,
     open_segments: Vec<Segment>,
@@ -78,6 +78,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             output.listing(rows, View::of).await
         }
         Command::Describe { shard, selector } => {
+            // Only the channel and its unflushed segments are needed, so request the smallest page.
             let page = v1::Page {
                 rows: 1,
                 token: String::new(),
@@ -88,18 +89,18 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 page: Some(page),
             };
             let response = client.data().get_recovery_info(request).await?;
-            let described = Described {
+            let details = ChannelDetails {
                 channel: View::of(&response.channel.unwrap_or_default()),
                 open_segments: response.open.iter().map(Segment::of).collect(),
             };
-            output.result(&described, || described.show())
+            output.result(&details, || details.show())
         }
     };
     arguments.connection.run(run).await
 }
 
 impl View {
-    fn checkpoint_moved_at(&self) -> String {
+    fn checkpoint_updated_at(&self) -> String {
         let checkpoint = self.checkpoint.as_ref();
         checkpoint.map_or_else(|| "never".to_owned(), |checkpoint| utc(checkpoint.moved_at_ms))
     }
@@ -112,11 +113,11 @@ impl Listed for View {
         (right("SHARD"), |row| row.shard.to_string()),
         (left("STATE"), |row| row.state.clone()),
         (left("WORKER"), |row| row.worker.clone()),
-        (left("CHECKPOINT MOVED"), |row| row.checkpoint_moved_at()),
+        (left("CHECKPOINT MOVED"), |row| row.checkpoint_updated_at()),
     ];
 }
 
-impl Described {
+impl ChannelDetails {
     fn show(&self) -> String {
         let channel = &self.channel;
         let worker = if channel.worker_id == 0 {
@@ -131,7 +132,7 @@ impl Described {
             ("state", channel.state.clone()),
             ("worker", worker),
             ("checkpoint", timestamp.to_string()),
-            ("moved", channel.checkpoint_moved_at()),
+            ("moved", channel.checkpoint_updated_at()),
             ("open segments", self.open_segments.len().to_string()),
         ]);
         if !self.open_segments.is_empty() {
@@ -169,11 +170,11 @@ mod tests {
                 "\n"
             )
         );
-        let described = Described {
+        let details = ChannelDetails {
             channel: View::of(&channel),
             open_segments: vec![Segment::of(&v1::Segment::default())],
         };
-        let text = described.show();
+        let text = details.show();
         assert!(text.contains("none") && text.contains("unspecified"), "{text}");
     }
 }

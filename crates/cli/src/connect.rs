@@ -16,7 +16,7 @@ use crate::output::{Format, Output};
 
 /// The heading of these flags in help.
 pub(crate) const HEADING: &str = "Cluster and output";
-/// The client library's limit: a day.
+/// The longest deadline that the client library accepts: a day.
 const DEADLINE_MS_MAX: u64 = 86_400_000;
 
 /// How often [`wait_for_any_replica`] checks whether a replica has reported the members.
@@ -110,7 +110,6 @@ impl Connection {
         tls_files(&self.tls_ca, &self.tls_cert, &self.tls_key)
     }
 
-    /// How long the command may wait for the cluster.
     pub(crate) fn deadline(&self) -> Duration {
         Duration::from_millis(self.deadline_ms)
     }
@@ -130,13 +129,12 @@ impl Connection {
         result
     }
 
-    /// The printer for the command's result.
     pub(crate) fn output(&self) -> Output {
         Output { format: self.output }
     }
 }
 
-/// The addresses of `--seeds`, if their schemes agree with the TLS flags.
+/// The addresses of `--seeds`. Fails if a URL's scheme contradicts the TLS flags.
 pub(crate) fn seed_addresses(seeds: &[Endpoints], has_tls: bool) -> Result<Vec<String>, Failure> {
     let seeds = seeds.iter().flatten();
     if let Some(Endpoint { address, .. }) = seeds.clone().find(|seed| seed.tls == Some(!has_tls)) {
@@ -149,7 +147,6 @@ pub(crate) fn seed_addresses(seeds: &[Endpoints], has_tls: bool) -> Result<Vec<S
     Ok(seeds.map(|seed| seed.address.clone()).collect())
 }
 
-/// The files of `--tls-ca`, `--tls-cert` and `--tls-key`.
 pub(crate) fn tls_files(
     ca: &Option<PathBuf>,
     cert: &Option<PathBuf>,

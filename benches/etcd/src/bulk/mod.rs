@@ -1,5 +1,5 @@
-//! Measures how bulk operations delay one small writer: four concurrent full lists, a prefix delete, and a
-//! compaction.
+//! Measures how bulk operations delay a client that writes small keys (the writer). The operations are four
+//! concurrent lists of all keys, a prefix delete, and a compaction.
 //!
 //! Each round starts and fills a new cluster, and the systems alternate. Bulk requests go to the leader. The
 //! writer rotates through all members. It has its own thread, because the time spent decoding a list would
@@ -36,15 +36,14 @@ pub(crate) const VALUE_BYTES: usize = 100;
 const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
 /// etcd's default limit on the operations in one transaction.
 const PUTS_PER_TXN: usize = 128;
-const FILLERS: usize = 16;
-const LISTS: usize = 4;
+const FILL_CLIENTS: usize = 16;
+const LIST_CLIENTS: usize = 4;
 /// The writer continues for this long after each step.
-const TAIL: Duration = Duration::from_millis(500);
-/// Quorate frees compacted history after it has responded. The writer runs for at least this long per key, to
-/// cover that.
-const FREEING_PER_KEY: Duration = Duration::from_micros(8);
+const WRITER_EXTRA_TIME: Duration = Duration::from_millis(500);
+/// Quorate frees compacted history after it has responded. The writer runs for at least this long per key, so
+/// that any delay from this cleanup is measured.
+const CLEANUP_TIME_PER_KEY: Duration = Duration::from_micros(8);
 
-/// Adds each round to `rounds` as it finishes.
 pub(crate) async fn run(
     options: &Options,
     directory: &Path,
@@ -74,23 +73,23 @@ pub(crate) async fn run(
 
 async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     let client = async || {
-        let leader = &system.addresses()[system.settle().await?];
+        let leader = &system.addresses()[system.wait_until_stable().await?];
         Ok::<_, BenchError>(KvClient::new(channel(leader)?).max_decoding_message_size(usize::MAX))
     };
     let filler = client().await?;
-    let fillers = (0..FILLERS).map(|number| fill(filler.clone(), number, keys));
+    let fillers = (0..FILL_CLIENTS).map(|number| fill(filler.clone(), number, keys));
     try_join_all(fillers).await.map_err(BenchError::etcd("fill"))?;
     let (term, _) = count(client().await?).await.map_err(BenchError::etcd("count"))?;
 
     let mut listers = Vec::new();
-    for _ in 0..LISTS {
+    for _ in 0..LIST_CLIENTS {
         listers.push(list(client().await?, keys));
     }
     let lists = async { try_join_all(listers).await.map(drop) };
     let lists = step(system, "list", Duration::ZERO, lists).await?;
     let delete = step(system, "delete", Duration::ZERO, delete(client().await?)).await?;
-    let freeing = FREEING_PER_KEY.mul_f64(keys as f64);
-    let compaction = step(system, "compact", freeing, compact(client().await?)).await?;
+    let cleanup = CLEANUP_TIME_PER_KEY.mul_f64(keys as f64);
+    let compaction = step(system, "compact", cleanup, compact(client().await?)).await?;
 
     let (last_term, left) = count(client().await?).await.map_err(BenchError::etcd("count"))?;
     if left != 0 {
@@ -124,14 +123,14 @@ async fn step(
     let done = work.await;
     let took = began.elapsed();
     sleep_until(began + at_least).await;
-    sleep(TAIL).await;
+    sleep(WRITER_EXTRA_TIME).await;
     let longest_wait = writer.stop().await?;
     done.map_err(BenchError::etcd(name))?;
     Ok(Step { took, longest_wait })
 }
 
 async fn fill(mut client: KvClient<Channel>, filler: usize, keys: usize) -> Result<(), Status> {
-    for first in (0..keys).step_by(PUTS_PER_TXN).skip(filler).step_by(FILLERS) {
+    for first in (0..keys).step_by(PUTS_PER_TXN).skip(filler).step_by(FILL_CLIENTS) {
         let put = |number| RequestOp {
             request: Some(Request::RequestPut(PutRequest {
                 key: format!("bulk/{number:011}").into(),

@@ -1,9 +1,9 @@
-//! The rounds of the bulk scenario as a table of medians, and as JSON.
+//! Formats the results of the bulk benchmark (large lists, deletes and compactions) as a table and as JSON.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_bench::parts::aligned;
+use quorate_bench::parts::text_table;
 use serde_json::{Value, json};
 
 use crate::figures::median;
@@ -18,7 +18,7 @@ pub(super) struct Step {
     pub(super) longest_wait: Duration,
 }
 
-/// One round of one system.
+/// The results of running each bulk operation once on a new cluster.
 #[derive(Debug)]
 pub(crate) struct Round {
     pub(super) kind: SystemKind,
@@ -81,7 +81,7 @@ pub(crate) fn table(rounds: &[Round]) -> String {
     }
     let title =
         "bulk work beside a small writer: medians in ms; elections and peak memory are of whole rounds";
-    format!("{title}\n{}", aligned(&HEAD.map(str::to_owned), &rows))
+    format!("{title}\n{}", text_table(&HEAD.map(str::to_owned), &rows))
 }
 
 /// One JSON object for each step of each round.
@@ -106,11 +106,10 @@ pub(crate) fn json_rows(rounds: &[Round], environment: &Value) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]
-    fn the_ratio_is_of_medians() {
+    fn ratio_compares_the_median_waits_of_quorate_and_etcd() {
         let round = |(kind, wait_ms)| Round {
             kind,
             keys: 10,

@@ -1,4 +1,4 @@
-//! The results of the kill benchmark.
+//! The results of the benchmark that kills the leader once per round while a client sends puts.
 
 use quorate_bench::Percentiles;
 
@@ -37,7 +37,7 @@ pub(crate) struct KillResults {
     pub(crate) gaps_ns: Vec<u64>,
     /// For each round, the longest time between two acknowledgements.
     pub(crate) silences_ns: Vec<u64>,
-    pub(crate) slowest_ns: Vec<u64>,
+    pub(crate) slowest_ns: Vec<u64>, // For each round, the latency of the slowest put.
     /// Rounds in which the system did not recover from the kill in time.
     pub(crate) unrecovered: u32,
     pub(crate) failed: u64,

@@ -1,4 +1,4 @@
-//! The rounds of the kill benchmark, which need the `etcd-client` feature.
+//! Runs the rounds of the kill benchmark: each kills the leader during puts and measures the outage (gap).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,15 +18,14 @@ use crate::load::VALUE_BYTES;
 use crate::system::System;
 
 const PERIOD: Duration = Duration::from_millis(1);
-/// A put counts as late if it is sent more than this long after it was due.
-const LATE_NS: u64 = 1_000_000;
+const LATE_THRESHOLD_NS: u64 = 1_000_000;
 /// The minimum number of acknowledged puts before the kill.
 const WARM_UP_PUTS: usize = 500;
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A round counts as unrecovered if no put is acknowledged for this long after the kill.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the measurement continues after recovery, to catch a second outage.
-const TAIL: Duration = Duration::from_millis(500);
+const TIME_AFTER_RECOVERY: Duration = Duration::from_millis(500);
 /// The timeout of a put, such as a real program would set.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,7 +45,7 @@ pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<KillResul
 }
 
 async fn round(system: &System, kills: &mut KillResults) -> Result<(), BenchError> {
-    let leader = system.settle().await?;
+    let leader = system.wait_until_stable().await?;
     let endpoints = endpoints(system.addresses(), leader, kills.known_endpoints);
     let client = Client::connect(&endpoints, None).await;
     let client = client.map_err(|error| BenchError::Etcd(format!("connect: {error}")))?;
@@ -57,12 +56,12 @@ async fn round(system: &System, kills: &mut KillResults) -> Result<(), BenchErro
     let load = OpenLoop::start(Arc::new(puts), PERIOD)?;
     let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_PUTS).then_some(()));
     if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
-        return Err(BenchError::unsettled(
+        return Err(BenchError::not_ready(
             kills.kind.name(),
             WARM_UP_TIMEOUT,
             format!(
                 "too few puts were acknowledged during warm-up; first failure: {:?}",
-                load.so_far().failed().next()
+                load.snapshot().failed().next()
             ),
         ));
     }
@@ -75,7 +74,7 @@ async fn round(system: &System, kills: &mut KillResults) -> Result<(), BenchErro
         .ok()
         .flatten()
         .is_some();
-    sleep(TAIL).await;
+    sleep(TIME_AFTER_RECOVERY).await;
     let end_ns = now_ns();
     let records = load.finish().await?;
     record_round(kills, &records, (fault_ns, killed_ns, end_ns));
@@ -96,8 +95,8 @@ fn endpoints(addresses: &[String], leader: usize, known_endpoints: Endpoints) ->
 fn record_round(kills: &mut KillResults, records: &Records, (fault_ns, killed_ns, end_ns): (u64, u64, u64)) {
     let writes = records.writes();
     kills.rounds += 1;
-    let waited = gap(GapRule::FaultToAck, writes, fault_ns, killed_ns, end_ns);
-    kills.gaps_ns.extend(waited.map(|gap| gap.ns));
+    let outage = gap(GapRule::FaultToAck, writes, fault_ns, killed_ns, end_ns);
+    kills.gaps_ns.extend(outage.map(|gap| gap.ns));
     let silence = longest_silence(writes, fault_ns, end_ns);
     kills.silences_ns.extend(silence.map(|gap| gap.ns));
     let took = writes
@@ -105,7 +104,7 @@ fn record_round(kills: &mut KillResults, records: &Records, (fault_ns, killed_ns
         .filter_map(|write| Some(write.acked_ns()?.saturating_sub(write.sent_ns)));
     kills.slowest_ns.extend(took.max());
     kills.puts += writes.len() as u64;
-    kills.late += records.late(LATE_NS);
+    kills.late += records.late(LATE_THRESHOLD_NS);
     for (_, why) in records.failed() {
         kills.failed += 1;
         kills.first_failure.get_or_insert_with(|| why.to_owned());
@@ -174,7 +173,7 @@ mod tests {
                 outcome: match at {
                     Some(at) => WriteOutcome::Acked {
                         at_ns: at * ms,
-                        receipt: 0,
+                        returned: 0,
                     },
                     None => WriteOutcome::Failed {
                         why: "gone".to_owned(),

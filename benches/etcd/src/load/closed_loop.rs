@@ -23,7 +23,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A client waits this long after a failed call, so that it does not call a dead server in a busy loop.
 const FAILURE_BACKOFF: Duration = Duration::from_millis(10);
 
-/// A client of a closed loop.
+/// One client, which makes its next call when the previous one completes.
 pub(super) trait Caller: Send + 'static {
     /// Makes the client's call number `iteration`.
     fn call(&mut self, iteration: usize) -> impl Future<Output = Result<(), Status>> + Send;
@@ -89,8 +89,8 @@ async fn repeat<C: Caller>(mut caller: C, stop: Arc<AtomicBool>) -> Results {
         match caller.call(iteration).await {
             Ok(()) => {
                 let at_ns = now_ns();
-                let took_ns = at_ns.saturating_sub(sent_ns);
-                results.samples.push(Sample { at_ns, took_ns });
+                let latency_ns = at_ns.saturating_sub(sent_ns);
+                results.samples.push(Sample { at_ns, latency_ns });
             }
             Err(status) => {
                 results.fail(format!("{:?}: {}", status.code(), status.message()));

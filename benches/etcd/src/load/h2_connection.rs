@@ -58,7 +58,6 @@ impl Connection {
         Ok(Self { requests, head })
     }
 
-    /// Sends a request and waits for its response.
     pub(super) async fn call<Response: Message + Default>(
         &mut self,
         request: &impl Message,
@@ -73,15 +72,15 @@ impl Connection {
         body.send_data(frame(request)?, true).map_err(unavailable)?;
         let (head, mut body) = response.await.map_err(unavailable)?.into_parts();
         let mut frame = Bytes::new();
-        while let Some(part) = body.data().await {
-            let part = part.map_err(unavailable)?;
+        while let Some(chunk) = body.data().await {
+            let chunk = chunk.map_err(unavailable)?;
             body.flow_control()
-                .release_capacity(part.len())
+                .release_capacity(chunk.len())
                 .map_err(unavailable)?;
             frame = if frame.is_empty() {
-                part
+                chunk
             } else {
-                [frame, part].concat().into()
+                [frame, chunk].concat().into()
             };
         }
         let trailers = body.trailers().await.map_err(unavailable)?;

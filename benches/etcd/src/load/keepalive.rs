@@ -24,19 +24,17 @@ const LEASES: usize = 10_000;
 const TTL: Duration = Duration::from_secs(3_600);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client that renews its share of the leases.
 pub(super) struct KeepAliveCaller {
     leases: Vec<i64>,
-    streams: Vec<Renewals>,
+    streams: Vec<RenewalStream>,
 }
 
-struct Renewals {
+struct RenewalStream {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     responses: Streaming<LeaseKeepAliveResponse>,
 }
 
-/// Grants all leases.
-pub(super) async fn grant(channels: &[Channel]) -> Result<Vec<i64>, BenchError> {
+pub(super) async fn grant_leases(channels: &[Channel]) -> Result<Vec<i64>, BenchError> {
     let (mut tasks, clients) = (JoinSet::new(), channels.len());
     for (number, channel) in channels.iter().enumerate() {
         let mut client = LeaseClient::new(channel.clone());
@@ -92,21 +90,21 @@ async fn open(channels: Vec<Channel>, leases: Vec<i64>) -> Result<KeepAliveCalle
         .ok_or_else(|| Status::internal("more clients than leases"))?;
     let mut streams = Vec::new();
     for channel in channels {
-        let (requests, unsent) = mpsc::channel(1);
+        let (requests, request_queue) = mpsc::channel(1);
         // Cannot fail, because the channel is empty.
         let _ = requests.try_send(LeaseKeepAliveRequest { id });
         let responses = LeaseClient::new(channel)
-            .lease_keep_alive(ReceiverStream::new(unsent))
+            .lease_keep_alive(ReceiverStream::new(request_queue))
             .await?
             .into_inner();
-        let mut stream = Renewals { requests, responses };
+        let mut stream = RenewalStream { requests, responses };
         stream.read_response().await?;
         streams.push(stream);
     }
     Ok(KeepAliveCaller { leases, streams })
 }
 
-impl Renewals {
+impl RenewalStream {
     async fn read_response(&mut self) -> Result<(), Status> {
         let response = self.responses.message().await?;
         let alive = response.is_some_and(|response| response.ttl > 0);

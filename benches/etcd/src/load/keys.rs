@@ -1,7 +1,7 @@
 //! The keys that the workloads use.
 //!
-//! Both systems get the same keys, which are written before the first measurement. Each client visits them in
-//! its own order, which is the same in every run.
+//! Quorate and etcd get the same keys, which are written before the first measurement. Each client visits
+//! them in its own order, which is the same in every run.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::PutRequest;
@@ -24,14 +24,14 @@ pub(super) fn key(client: usize, iteration: usize) -> Bytes {
     Bytes::from(format!("bench/key/{index:08}"))
 }
 
-/// The number of keys that share all but their last two digits.
+/// The number of keys that one list call reads: those that share all but their last two digits.
 pub(super) const LISTED_KEYS: usize = 100;
 
 /// The start and end of the range of [`LISTED_KEYS`] keys that contains this call's key.
 pub(super) fn listed_range(client: usize, iteration: usize) -> (Bytes, Bytes) {
     let key = key(client, iteration);
     let prefix = key.slice(..key.len() - 2);
-    let end = [&prefix[..], b":"].concat();
+    let end = [&prefix[..], b":"].concat(); // `:` follows `9` in ASCII.
     (prefix, end.into())
 }
 
@@ -39,8 +39,7 @@ pub(super) fn value() -> Bytes {
     Bytes::from(vec![b'v'; VALUE_BYTES])
 }
 
-/// Writes all keys.
-pub(super) async fn fill(channels: &[Channel]) -> Result<(), BenchError> {
+pub(super) async fn write_all(channels: &[Channel]) -> Result<(), BenchError> {
     let (mut tasks, writers) = (JoinSet::new(), channels.len());
     for (number, channel) in channels.iter().enumerate() {
         let mut client = KvClient::new(channel.clone());

@@ -1,4 +1,4 @@
-//! Clients that write and read keys.
+//! Benchmark clients that write and read keys, and the requests that they send.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -23,7 +23,6 @@ pub(super) struct KvCaller {
     value: Bytes,
 }
 
-/// The gRPC method that `op` calls.
 pub(super) fn method(op: Op) -> &'static str {
     match op {
         Op::Put => "/etcdserverpb.KV/Put",
@@ -32,7 +31,6 @@ pub(super) fn method(op: Op) -> &'static str {
     }
 }
 
-/// Creates `clients` clients that share these connections.
 pub(super) fn callers(op: Op, connections: &[Connection], clients: usize) -> Vec<KvCaller> {
     let caller = |number: usize| KvCaller {
         op,

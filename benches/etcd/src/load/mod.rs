@@ -1,4 +1,4 @@
-//! Generates the load for one measurement of one system.
+//! Generates the load for one measurement of Quorate or etcd.
 
 mod closed_loop;
 mod h2_connection;
@@ -28,7 +28,7 @@ const CONNECTIONS_MAX: usize = 100;
 /// The state that is prepared in a system before its first measurement.
 pub(crate) struct Fixture {
     leases: Vec<i64>,
-    /// Whether to use tonic for all KV requests, even those that the minimal client supports.
+    /// Whether to use tonic for all KV requests, instead of the cheaper client in `h2_connection`.
     uses_tonic: bool,
 }
 
@@ -40,16 +40,15 @@ impl Fixture {
         uses_tonic: bool,
     ) -> Result<Self, BenchError> {
         let channels = connections(system, CONNECTIONS_MAX)?;
-        keys::fill(&channels).await?;
+        keys::write_all(&channels).await?;
         let leases = if workloads.iter().any(|workload| workload.op == Op::KeepAlive) {
-            keepalive::grant(&channels).await?
+            keepalive::grant_leases(&channels).await?
         } else {
             Vec::new()
         };
         Ok(Self { leases, uses_tonic })
     }
 
-    /// Runs `workload` against `system` for `duration`.
     pub(crate) async fn measure(
         &self,
         system: &System,

@@ -1,6 +1,6 @@
 //! Watchers of one key, which is written at a fixed rate.
 //!
-//! The puts are an open loop, with the same rate for both systems. Each value carries the time at which its
+//! The puts are an open loop, equally fast for etcd and Quorate. Each value carries the time at which its
 //! put was sent, and an event's latency runs from then until the watcher receives it. Events that are still
 //! missing long after the last put count as a failure.
 
@@ -33,8 +33,7 @@ const KEY: &[u8] = b"bench/watched";
 const EVENTS_PER_SECOND: usize = 50_000;
 const PUTS_PER_SECOND_MAX: usize = 100;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The capacity of a stream's request queue.
-const UNSENT_MAX: usize = 16;
+const REQUEST_QUEUE_CAPACITY: usize = 16;
 
 fn puts_per_second(watchers: usize) -> usize {
     (EVENTS_PER_SECOND / watchers.max(1)).clamp(1, PUTS_PER_SECOND_MAX)
@@ -46,7 +45,6 @@ fn watchers_per_stream(watchers: usize, streams: usize) -> Vec<usize> {
     (0..streams).map(share).filter(|share| *share > 0).collect()
 }
 
-/// Measures the delivery of events to `watchers` watchers for `duration`.
 pub(super) async fn measure(
     system: &System,
     channels: &[Channel],
@@ -110,11 +108,11 @@ struct Stream {
 /// Creates `watchers` watches on one stream. Queues the first request before awaiting the response headers,
 /// because etcd sends them only with its first response.
 async fn open(channel: Channel, watchers: usize) -> Result<Stream, Status> {
-    let (requests, unsent) = mpsc::channel(UNSENT_MAX);
+    let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     // Cannot fail, because the channel is empty.
     let _ = requests.try_send(create());
     let responses = WatchClient::new(channel)
-        .watch(ReceiverStream::new(unsent))
+        .watch(ReceiverStream::new(request_queue))
         .await?;
     let mut responses = responses.into_inner();
     for watcher in 0..watchers {
@@ -183,7 +181,7 @@ fn sample(event: &quorate_api::mvccpb::Event, at_ns: u64) -> Sample {
     let sent_ns = timestamp.map_or(at_ns, |timestamp| u64::from_be_bytes(*timestamp));
     Sample {
         at_ns,
-        took_ns: at_ns.saturating_sub(sent_ns),
+        latency_ns: at_ns.saturating_sub(sent_ns),
     }
 }
 
@@ -223,10 +221,17 @@ mod tests {
             ),
             ("sent after it was received", event(&[0, 0, 0, 0, 0, 0, 0, 11]), 0),
             ("no timestamp", event(b"v"), 0),
-            ("no key", quorate_api::mvccpb::Event::default(), 0),
+            ("no key-value", quorate_api::mvccpb::Event::default(), 0),
         ];
-        for (name, event, took_ns) in cases {
-            assert_eq!(sample(&event, 10), Sample { at_ns: 10, took_ns }, "{name}");
+        for (name, event, latency_ns) in cases {
+            assert_eq!(
+                sample(&event, 10),
+                Sample {
+                    at_ns: 10,
+                    latency_ns
+                },
+                "{name}"
+            );
         }
     }
 }

@@ -48,15 +48,13 @@ impl Leader {
     }
 }
 
-/// A client that writes to the current leader.
 pub(super) struct Client {
     endpoints: Arc<[Endpoint]>,
     leaders: watch::Receiver<Option<Leader>>,
-    suspects: mpsc::Sender<LeaderId>,
+    probe_requests: mpsc::Sender<LeaderId>,
     prober: JoinHandle<()>,
 }
 
-/// Sends the puts of one round.
 pub(super) struct Puts {
     pub(super) prefix: String,
     pub(super) client: Arc<Client>,
@@ -65,13 +63,13 @@ pub(super) struct Puts {
 impl Client {
     pub(super) fn new(endpoints: Arc<[Endpoint]>) -> Self {
         let (publisher, leaders) = watch::channel(None);
-        // One pending suspicion is enough to trigger a probe.
-        let (suspects, suspected) = mpsc::channel(1);
-        let prober = tokio::spawn(probe(Arc::clone(&endpoints), suspected, publisher));
+        // A failed or slow put sends its leader here to request a probe. One pending request is enough.
+        let (probe_requests, requested) = mpsc::channel(1);
+        let prober = tokio::spawn(probe(Arc::clone(&endpoints), requested, publisher));
         Self {
             endpoints,
             leaders,
-            suspects,
+            probe_requests,
             prober,
         }
     }
@@ -95,7 +93,7 @@ impl Client {
                     Attempt::Acknowledged => return,
                     Attempt::Failed(why) => {
                         last_error = why;
-                        let _ = self.suspects.try_send(leader.id());
+                        let _ = self.probe_requests.try_send(leader.id());
                     }
                     Attempt::LeaderChanged => {}
                 }
@@ -127,7 +125,7 @@ impl Client {
                 _ = leaders.wait_for(|current| current.is_some_and(|current| current.id() != leader.id())) => {
                     return Attempt::LeaderChanged;
                 }
-                () = sleep(SLOW_PUT_THRESHOLD) => { let _ = self.suspects.try_send(leader.id()); }
+                () = sleep(SLOW_PUT_THRESHOLD) => { let _ = self.probe_requests.try_send(leader.id()); }
             }
         };
         response.map_or_else(
@@ -162,15 +160,14 @@ impl Target for Puts {
     }
 }
 
-/// The key of a write.
 pub(super) fn key(prefix: &str, sequence: u64) -> Vec<u8> {
     format!("{prefix}{sequence:08}").into_bytes()
 }
 
-/// Finds the leader, and repeats the search whenever a put suspects that leader.
+/// Finds the leader, and repeats the search whenever a put to that leader fails or is slow.
 async fn probe(
     endpoints: Arc<[Endpoint]>,
-    mut suspected: mpsc::Receiver<LeaderId>,
+    mut requested: mpsc::Receiver<LeaderId>,
     leaders: watch::Sender<Option<Leader>>,
 ) {
     let mut generation = 0;
@@ -185,7 +182,7 @@ async fn probe(
         // Limits the probe rate when the member is still the leader but some puts fail or are slow.
         sleep(PROBE_INTERVAL).await;
         loop {
-            match suspected.recv().await {
+            match requested.recv().await {
                 Some(id) if id == (member, term) => break,
                 Some(_) => {}
                 None => return,

@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::{DeleteRangeRequest, MoveLeaderRequest, RangeRequ
 use rustix::process::Signal;
 
 use super::client::{Client, Puts, key};
-use super::endpoint::{Endpoint, member_id, wait_until_settled};
+use super::endpoint::{Endpoint, member_id, wait_for_stable_leader};
 use super::members::{Member, Members};
 use super::timing::Timing;
 use crate::checker::{Anomalies, check_versions};
@@ -23,10 +23,8 @@ use crate::record::Records;
 use crate::system::{Leadership, System};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Keys in one page of a listing.
-const PAGE_KEYS: i64 = 10_000;
+const KEYS_PER_PAGE: i64 = 10_000;
 
-/// A running etcd cluster and its clients.
 pub(crate) struct EtcdCluster {
     timing: Timing,
     members: Members,
@@ -34,7 +32,7 @@ pub(crate) struct EtcdCluster {
     control: Arc<[Endpoint]>,
     client: Arc<Client>,
     rounds: AtomicU64,
-    prefix: Mutex<String>,
+    prefix: Mutex<String>, // The key prefix of the current round (one injected fault).
 }
 
 impl EtcdCluster {
@@ -62,12 +60,12 @@ impl EtcdCluster {
             rounds: AtomicU64::new(0),
             prefix: Mutex::new(String::new()),
         };
-        cluster.settled(START_TIMEOUT).await?;
+        cluster.poll_until_stable(START_TIMEOUT).await?;
         Ok(cluster)
     }
 
-    async fn settled(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
-        wait_until_settled(self.timing.name(), &self.control, max_wait).await
+    async fn poll_until_stable(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
+        wait_for_stable_leader(self.timing.name(), &self.control, max_wait).await
     }
 
     async fn transfer(&self, leader: usize) -> Result<(), BenchError> {
@@ -95,14 +93,14 @@ impl EtcdCluster {
     async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
         let prefix = self.prefix().clone();
         let failed = BenchError::etcd("check the round");
-        let leader = self.settled(START_TIMEOUT).await?.leader;
+        let leader = self.poll_until_stable(START_TIMEOUT).await?.leader;
         let mut kv = self.endpoint(leader)?.kv();
         // The prefix ends with `/`, and `0` is the next byte.
         let range_end = format!("{}0", prefix.trim_end_matches('/'));
         let mut request = RangeRequest {
             key: prefix.clone().into(),
             range_end: range_end.into(),
-            limit: PAGE_KEYS,
+            limit: KEYS_PER_PAGE,
             keys_only: true,
             ..RangeRequest::default()
         };
@@ -135,11 +133,11 @@ impl System for EtcdCluster {
         self.timing.name()
     }
 
-    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
-        self.settled(max_wait).boxed()
+    fn wait_until_stable(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
+        self.poll_until_stable(max_wait).boxed()
     }
 
-    fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
+    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
         let prefix = format!("round/{:08}/", self.rounds.fetch_add(1, Ordering::Relaxed));
         self.prefix().clone_from(&prefix);
         let puts: Arc<dyn Target> = Arc::new(Puts {
@@ -152,9 +150,9 @@ impl System for EtcdCluster {
     fn inject(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             match fault {
-                LeaderFault::Kill => self.members.get(leader)?.signal(Signal::KILL),
-                LeaderFault::Term => self.members.get(leader)?.signal(Signal::TERM),
-                LeaderFault::Stop => self.members.get(leader)?.signal(Signal::STOP),
+                LeaderFault::Sigkill => self.members.get(leader)?.signal(Signal::KILL),
+                LeaderFault::Sigterm => self.members.get(leader)?.signal(Signal::TERM),
+                LeaderFault::Sigstop => self.members.get(leader)?.signal(Signal::STOP),
                 LeaderFault::Transfer => self.transfer(leader).await,
                 LeaderFault::None => Ok(()),
             }
@@ -162,24 +160,29 @@ impl System for EtcdCluster {
         .boxed()
     }
 
-    fn ended(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+    fn wait_for_exit(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             match fault {
-                LeaderFault::Kill | LeaderFault::Term => self.members.get(leader)?.ended().await,
-                LeaderFault::Stop | LeaderFault::Transfer | LeaderFault::None => Ok(()),
+                LeaderFault::Sigkill | LeaderFault::Sigterm => {
+                    self.members.get(leader)?.wait_for_exit().await
+                }
+                LeaderFault::Sigstop | LeaderFault::Transfer | LeaderFault::None => Ok(()),
             }
         }
         .boxed()
     }
 
-    fn steps(&self, _leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
+    fn failover_steps(
+        &self,
+        _leadership: Leadership,
+    ) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
         futures_util::future::ready(Ok(Vec::new())).boxed()
     }
 
-    fn repair(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
+    fn restore(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
         match fault {
-            LeaderFault::Kill | LeaderFault::Term => self.members.get(leader)?.start(),
-            LeaderFault::Stop => self.members.get(leader)?.signal(Signal::CONT),
+            LeaderFault::Sigkill | LeaderFault::Sigterm => self.members.get(leader)?.start(),
+            LeaderFault::Sigstop => self.members.get(leader)?.signal(Signal::CONT),
             LeaderFault::Transfer | LeaderFault::None => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! Connections to the members of a cluster that serves etcd's API, and the wait until it has settled.
+//! Connections to the members of a cluster that serves etcd's API, and polling for a stable leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::system::Leadership;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How many entries a follower may lag in a settled cluster. Under load it always lags a little.
+/// How many entries a follower may lag and still count as caught up. Under load it always lags a little.
 const LAG_MAX: u64 = 100;
 
 /// A gRPC channel to one member. It connects on first use, and reconnects after a lost connection.
@@ -62,25 +62,25 @@ pub(super) fn is_leader(status: &StatusResponse) -> bool {
 }
 
 /// Waits until all members follow one leader and have caught up with it. `system` is named in the error.
-pub async fn wait_until_settled(
+pub async fn wait_for_stable_leader(
     system: &str,
     endpoints: &[Endpoint],
     max_wait: Duration,
 ) -> Result<Leadership, BenchError> {
     let started = Instant::now();
     loop {
-        let why = match check_settled(endpoints).await {
+        let why = match check_stable(endpoints).await {
             Ok(leadership) => return Ok(leadership),
             Err(why) => why,
         };
         if started.elapsed() > max_wait {
-            return Err(BenchError::unsettled(system, max_wait, why));
+            return Err(BenchError::not_ready(system, max_wait, why));
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn check_settled(endpoints: &[Endpoint]) -> Result<Leadership, String> {
+async fn check_stable(endpoints: &[Endpoint]) -> Result<Leadership, String> {
     let mut requests = Vec::new();
     for endpoint in endpoints {
         requests.push(timeout(STATUS_TIMEOUT, endpoint.status()));
@@ -92,11 +92,11 @@ async fn check_settled(endpoints: &[Endpoint]) -> Result<Leadership, String> {
         };
         statuses.push(status);
     }
-    settled_leader(&statuses)
+    stable_leader(&statuses)
 }
 
-/// Returns the leader if the cluster has settled, or else the reason why it has not.
-fn settled_leader(statuses: &[StatusResponse]) -> Result<Leadership, String> {
+/// Returns the leader if all members follow it and have caught up, or else the reason why not.
+fn stable_leader(statuses: &[StatusResponse]) -> Result<Leadership, String> {
     let leader = statuses
         .iter()
         .position(is_leader)
@@ -125,12 +125,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_is_settled_when_all_members_follow_one_leader() {
+    fn leader_is_stable_when_all_members_follow_it() {
         // Each status is (member id, leader id, term, applied index).
         type Case<'a> = (&'a str, &'a [(u64, u64, u64, u64)], Result<usize, &'a str>);
         let cases: &[Case] = &[
             (
-                "settled",
+                "all members follow the leader",
                 &[(1, 2, 5, 900), (2, 2, 5, 1000), (3, 2, 5, 950)],
                 Ok(1),
             ),
@@ -140,12 +140,12 @@ mod tests {
                 Err("no member is the leader"),
             ),
             (
-                "another term",
+                "a member is in another term",
                 &[(1, 1, 5, 9), (2, 1, 4, 9), (3, 1, 5, 9)],
                 Err("member m1 does not"),
             ),
             (
-                "another leader",
+                "a member follows another leader",
                 &[(1, 1, 5, 9), (2, 1, 5, 9), (3, 2, 5, 9)],
                 Err("member m2 does not"),
             ),
@@ -168,7 +168,7 @@ mod tests {
                     ..Default::default()
                 };
             let statuses: Vec<StatusResponse> = statuses.iter().map(status).collect();
-            match (settled_leader(&statuses).map(|settled| settled.leader), want) {
+            match (stable_leader(&statuses).map(|stable| stable.leader), want) {
                 (Ok(got), Ok(want)) => assert_eq!(got, *want, "{name}"),
                 (Err(got), Err(want)) => assert!(got.starts_with(want), "{name}: {got}"),
                 (got, _) => panic!("{name}: {got:?}"),

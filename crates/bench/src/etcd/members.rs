@@ -18,8 +18,7 @@ use super::timing::Timing;
 use crate::error::BenchError;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The range in which free ports are searched for.
-const PORTS: std::ops::Range<u16> = 10_000..14_980;
+const CANDIDATE_PORTS: std::ops::Range<u16> = 10_000..14_980;
 const PORT_ATTEMPTS: usize = 200;
 
 /// The members of one etcd cluster. Dropping it kills those that are still running.
@@ -105,7 +104,7 @@ impl Members {
     pub async fn stop(&self) {
         for member in &self.members {
             if member.signal(Signal::KILL).is_ok() {
-                let _ = member.ended().await;
+                let _ = member.wait_for_exit().await;
             }
         }
     }
@@ -138,7 +137,7 @@ impl Member {
             .and_then(|pid| i32::try_from(pid).ok())
             .and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| BenchError::Etcd(format!("member {} is not running", self.name)))?;
-        // Only `ended` reaps the child, so the process id cannot have been reused.
+        // Only `wait_for_exit` reaps the child, so the process id cannot have been reused.
         kill_process(pid, signal)
             .map_err(|errno| BenchError::io(format!("signal etcd member {}", self.name), errno.into()))
     }
@@ -155,7 +154,7 @@ impl Member {
     }
 
     /// Waits until the process has exited. After a timeout, kills it and fails.
-    pub async fn ended(&self) -> Result<(), BenchError> {
+    pub async fn wait_for_exit(&self) -> Result<(), BenchError> {
         let Some(mut child) = self.child().take() else {
             return Ok(());
         };
@@ -177,7 +176,9 @@ impl Member {
 /// connection cannot take the port of a member that is down.
 fn free_ports(count: usize) -> Result<Vec<u16>, BenchError> {
     for _ in 0..PORT_ATTEMPTS {
-        let start = PORTS.start.saturating_add(random_below(PORTS.end - PORTS.start));
+        let start = CANDIDATE_PORTS
+            .start
+            .saturating_add(random_below(CANDIDATE_PORTS.end - CANDIDATE_PORTS.start));
         let ports: Vec<u16> = (start..).take(count).collect();
         if ports
             .iter()
@@ -191,7 +192,6 @@ fn free_ports(count: usize) -> Result<Vec<u16>, BenchError> {
     )))
 }
 
-/// A random number below `width`.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // the result fits in a u16
 fn random_below(width: u16) -> u16 {
     (f64::from(width) * random_fraction()) as u16

@@ -9,6 +9,6 @@ mod tests;
 mod timing;
 
 pub(crate) use cluster::EtcdCluster;
-pub use endpoint::{Endpoint, wait_until_settled};
+pub use endpoint::{Endpoint, wait_for_stable_leader};
 pub use members::{Member, Members};
 pub use timing::Timing;

@@ -1,5 +1,6 @@
-//! Runs rounds against a real etcd, whose binary is not part of the project. `QUORATE_ETCD_BIN` names its
-//! directory. Without that variable the tests are skipped, or fail if `QUORATE_REQUIRE_ETCD=1`.
+//! Runs rounds of the failover benchmark against a real etcd, whose binary is not part of the project.
+//! `QUORATE_ETCD_BIN` names its directory. Without that variable the tests are skipped, or fail if
+//! `QUORATE_REQUIRE_ETCD=1`.
 
 use std::io::{Write, stderr};
 use std::path::PathBuf;
@@ -41,7 +42,7 @@ async fn etcd_recovers_from_each_fault() {
             .await
             .expect("a round");
         eprintln!("{fault}: {round:?}");
-        assert!(round.gap.is_some(), "{fault}: {round:?}");
+        assert!(round.gap.is_some(), "{fault}: writes did not resume: {round:?}");
         assert_eq!((round.failed, round.anomalies.lost), (0, 0), "{fault}: {round:?}");
     }
     Box::new(cluster).stop().await;

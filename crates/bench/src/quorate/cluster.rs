@@ -21,7 +21,6 @@ use crate::record::Records;
 use crate::system::{Leadership, System};
 
 pub(crate) const NAME: &str = "quorate";
-/// How long a new cluster may take to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A status request that takes longer is retried.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,13 +28,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a replica may take to exit after SIGTERM before the round fails.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval between status checks while the cluster settles.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A running Quorate cluster and its clients.
 pub(crate) struct QuorateCluster {
     cluster: Cluster,
-    /// The client for preparing and checking rounds, and for status requests.
+    /// The client for status requests, and for preparing and checking rounds (one injected fault each).
     control: Client,
     /// The client whose write outages are measured. It has its own connections.
     measured: Client,
@@ -95,9 +92,9 @@ impl QuorateCluster {
         process.ok_or_else(|| BenchError::Internal(format!("there is no replica {member}")))
     }
 
-    /// Returns the leader if the cluster has settled, or else the reason why it has not. All replicas must
+    /// Returns the leader if all replicas follow it, or else the reason why they do not. All replicas must
     /// have applied `target_index`, which is set to the leader's commit index when a leader is first seen.
-    async fn check_settled(&self, target_index: &mut Option<u64>) -> Result<Leadership, String> {
+    async fn check_stable(&self, target_index: &mut Option<u64>) -> Result<Leadership, String> {
         let client = self.control.with_deadline(STATUS_TIMEOUT);
         let mut statuses = Vec::new();
         for process in self.cluster.processes() {
@@ -146,15 +143,15 @@ impl QuorateCluster {
         Ok(Leadership { leader, term })
     }
 
-    async fn settled(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
+    async fn poll_until_stable(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
         let (started, mut target_index) = (Instant::now(), None);
         loop {
-            let why = match self.check_settled(&mut target_index).await {
+            let why = match self.check_stable(&mut target_index).await {
                 Ok(leadership) => return Ok(leadership),
                 Err(why) => why,
             };
             if started.elapsed() > max_wait {
-                return Err(BenchError::unsettled(NAME, max_wait, why));
+                return Err(BenchError::not_ready(NAME, max_wait, why));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -202,11 +199,12 @@ impl QuorateCluster {
                 .await
                 .map_err(BenchError::call("list the partitions of the round"))?;
             // Skip the default partition, which was created with the collection.
-            let written = partitions
+            let created_in_round = partitions
                 .into_iter()
                 .filter(|partition| partition.id > round.id_before);
             listed.extend(
-                written.map(|partition| (partition_path(&collection, &partition.name), partition.id)),
+                created_in_round
+                    .map(|partition| (partition_path(&collection, &partition.name), partition.id)),
             );
         }
         let anomalies = round
@@ -228,7 +226,7 @@ impl QuorateCluster {
         Ok(anomalies)
     }
 
-    /// The failover steps of the leader whose term is later than that of `leadership`.
+    /// The names and times of the steps by which the successor of `leadership` took over.
     async fn next_leader_steps(&self, leadership: Leadership) -> Result<Vec<(String, u64)>, BenchError> {
         let started = Instant::now();
         while started.elapsed() < STATUS_TIMEOUT * 5 {
@@ -259,7 +257,7 @@ impl QuorateCluster {
     async fn wait_for_clean_exit(&self, process: &Process) -> Result<(), BenchError> {
         let ended = timeout(SHUTDOWN_TIMEOUT, process.exited()).await;
         match (ended, process.state()) {
-            (Ok(()), State::Exited(how)) if how.ends_with(": 0") => Ok(()),
+            (Ok(()), State::Exited(exit_status)) if exit_status.ends_with(": 0") => Ok(()),
             (Ok(()), state) => Err(shutdown_error(process, &format!("ended in state {state:?}"))),
             (Err(_), _) => Err(shutdown_error(
                 process,
@@ -270,7 +268,7 @@ impl QuorateCluster {
 }
 
 fn shutdown_error(process: &Process, what: &str) -> BenchError {
-    BenchError::unsettled(
+    BenchError::not_ready(
         NAME,
         SHUTDOWN_TIMEOUT,
         format!(
@@ -286,11 +284,11 @@ impl System for QuorateCluster {
         NAME
     }
 
-    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
-        self.settled(max_wait).boxed()
+    fn wait_until_stable(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
+        self.poll_until_stable(max_wait).boxed()
     }
 
-    fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
+    fn start_round(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
         self.begin_round().boxed()
     }
 
@@ -298,9 +296,9 @@ impl System for QuorateCluster {
         async move {
             let process = self.process(leader)?;
             match fault {
-                LeaderFault::Kill => Ok(process.kill()?),
-                LeaderFault::Term => Ok(process.terminate()?),
-                LeaderFault::Stop => Ok(process.pause()?),
+                LeaderFault::Sigkill => Ok(process.kill()?),
+                LeaderFault::Sigterm => Ok(process.terminate()?),
+                LeaderFault::Sigstop => Ok(process.pause()?),
                 LeaderFault::None => Ok(()),
                 LeaderFault::Transfer => {
                     let moved = self.control.cluster().transfer_leadership(None).await;
@@ -311,29 +309,32 @@ impl System for QuorateCluster {
         .boxed()
     }
 
-    fn ended(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+    fn wait_for_exit(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             match fault {
-                LeaderFault::Term => self.wait_for_clean_exit(self.process(leader)?).await,
-                LeaderFault::Kill => {
+                LeaderFault::Sigterm => self.wait_for_clean_exit(self.process(leader)?).await,
+                LeaderFault::Sigkill => {
                     self.process(leader)?.exited().await;
                     Ok(())
                 }
-                LeaderFault::Stop | LeaderFault::Transfer | LeaderFault::None => Ok(()),
+                LeaderFault::Sigstop | LeaderFault::Transfer | LeaderFault::None => Ok(()),
             }
         }
         .boxed()
     }
 
-    fn steps(&self, leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
+    fn failover_steps(
+        &self,
+        leadership: Leadership,
+    ) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
         self.next_leader_steps(leadership).boxed()
     }
 
-    fn repair(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
+    fn restore(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
         let process = self.process(leader)?;
         match fault {
-            LeaderFault::Kill | LeaderFault::Term => Ok(process.start()?),
-            LeaderFault::Stop => Ok(process.resume()?),
+            LeaderFault::Sigkill | LeaderFault::Sigterm => Ok(process.start()?),
+            LeaderFault::Sigstop => Ok(process.resume()?),
             LeaderFault::Transfer | LeaderFault::None => Ok(()),
         }
     }

@@ -18,15 +18,15 @@ use crate::progress::{Progress, ProgressMeter};
 
 const OBJECTS_DATABASE: &str = "objects";
 const BALLAST_DATABASE: &str = "ballast";
-/// Small writes in flight: half of a write stream's limit.
+/// The number of concurrent small writes: half of what one write stream allows.
 const SMALL_IN_FLIGHT: usize = 512;
-/// Large writes in flight: far below a replica's limit on bytes in flight.
+/// The number of concurrent large writes, which stay far below a replica's limit on bytes in flight.
 const LARGE_IN_FLIGHT: usize = 16;
 /// The size of each property value in the ballast, which is the largest allowed.
 const VALUE_BYTES: u64 = PROPERTY_VALUE_BYTES_MAX as u64;
 
 /// Creates `objects` objects: half of them collections, the other half their default partitions.
-pub(crate) async fn objects(
+pub(crate) async fn create_objects(
     cluster: &QuorateCluster,
     objects: u64,
     progress: &Progress,
@@ -40,20 +40,20 @@ pub(crate) async fn objects(
         collections,
         SMALL_IN_FLIGHT,
         make_request,
-        |done| meter.show(2 * done),
+        |done| meter.update(2 * done),
     )
     .await
 }
 
 /// Creates collections with `megabytes` of properties.
-pub(crate) async fn ballast(
+pub(crate) async fn create_ballast(
     cluster: &QuorateCluster,
     megabytes: u64,
     progress: &Progress,
 ) -> Result<(), BenchError> {
     let collections = ballast_collections(megabytes);
     let meter = ProgressMeter::new(progress, "loading ballast, MB", megabytes);
-    let report_progress = |done: u64| meter.show(megabytes * done / collections);
+    let report_progress = |done: u64| meter.update(megabytes * done / collections);
     fill(
         cluster.control(),
         BALLAST_DATABASE,
@@ -104,7 +104,7 @@ async fn fill(
     count: u64,
     in_flight: usize,
     make_request: impl Fn(u64) -> v1::CreateCollectionRequest,
-    mut show: impl FnMut(u64),
+    mut on_progress: impl FnMut(u64),
 ) -> Result<(), BenchError> {
     const ACTION: &str = "fill the catalog";
     create_database(client, database).await?;
@@ -127,13 +127,13 @@ async fn fill(
         while let Some(result) = responses.try_join_next() {
             result?.map_err(BenchError::call(ACTION))?;
             done += 1;
-            show(done);
+            on_progress(done);
         }
     }
     while let Some(result) = responses.join_next().await {
         result?.map_err(BenchError::call(ACTION))?;
         done += 1;
-        show(done);
+        on_progress(done);
     }
     Ok(())
 }

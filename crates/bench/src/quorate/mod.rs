@@ -1,4 +1,4 @@
-//! Quorate under test: a local cluster, the measured client, and a control client.
+//! Runs a local Quorate cluster for the benchmarks, preloads it, and sends the measured writes.
 
 mod catalog;
 mod cluster;
@@ -8,6 +8,6 @@ mod target;
 
 pub(crate) use catalog::{create_database, small_collection};
 pub(crate) use cluster::{NAME, QuorateCluster};
-pub(crate) use fill::{ballast, objects};
-pub(crate) use restart::restart_times;
+pub(crate) use fill::{create_ballast, create_objects};
+pub(crate) use restart::measure_restarts;
 pub(crate) use target::ROUND_CAPACITY;

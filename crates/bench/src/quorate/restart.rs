@@ -15,25 +15,25 @@ use crate::system::System;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Gracefully restarts a follower `times` times, and returns the nanoseconds from each start until it was
+/// Gracefully restarts a follower `count` times, and returns the nanoseconds from each start until it was
 /// ready.
-pub(crate) async fn restart_times(
+pub(crate) async fn measure_restarts(
     cluster: &QuorateCluster,
-    times: u32,
+    count: u32,
     max_wait: Duration,
 ) -> Result<Vec<u64>, BenchError> {
     let mut durations_ns = Vec::new();
-    for _ in 0..times {
-        let leadership = cluster.settle(max_wait).await?;
-        let follower = usize::from(leadership.leader == 0);
-        cluster.inject(LeaderFault::Term, follower).await?; // Sends SIGTERM.
-        cluster.ended(LeaderFault::Term, follower).await?;
+    for _ in 0..count {
+        let leadership = cluster.wait_until_stable(max_wait).await?;
+        let follower = usize::from(leadership.leader == 0); // Any member other than the leader.
+        cluster.inject(LeaderFault::Sigterm, follower).await?;
+        cluster.wait_for_exit(LeaderFault::Sigterm, follower).await?;
         let started_ns = now_ns();
-        cluster.repair(LeaderFault::Term, follower)?; // Starts the process again.
+        cluster.restore(LeaderFault::Sigterm, follower)?; // Starts the process again.
         wait_ready(cluster, follower, max_wait).await?;
         durations_ns.push(now_ns() - started_ns);
     }
-    cluster.settle(max_wait).await?;
+    cluster.wait_until_stable(max_wait).await?;
     Ok(durations_ns)
 }
 
@@ -48,7 +48,7 @@ async fn wait_ready(cluster: &QuorateCluster, member: usize, max_wait: Duration)
             Err(_) => "no response".to_owned(),
         };
         if started.elapsed() > max_wait {
-            return Err(BenchError::unsettled(
+            return Err(BenchError::not_ready(
                 cluster.name(),
                 max_wait,
                 format!("replica {} is not ready: {reason}", process.name()),

@@ -15,13 +15,12 @@ use crate::open_loop::Target;
 use crate::record::Records;
 
 pub(super) const DATABASE: &str = "bench";
-/// Collections of one round.
-const COLLECTIONS: u64 = 2;
+const ROUND_COLLECTIONS: u64 = 2;
 /// Partitions that a round creates per collection. This is a little below the limit, which includes the
 /// default partition.
 const PARTITIONS: u64 = PARTITIONS_PER_COLLECTION_MAX as u64 - 96;
-/// The most catalog capacity (shards times partitions) that a round uses.
-pub(crate) const ROUND_CAPACITY: u64 = COLLECTIONS * PARTITIONS_PER_COLLECTION_MAX as u64;
+/// How much of the cluster-wide limit on shards times partitions one round can use.
+pub(crate) const ROUND_CAPACITY: u64 = ROUND_COLLECTIONS * PARTITIONS_PER_COLLECTION_MAX as u64;
 
 /// Names a round's collections, and maps each sequence number to a write.
 #[derive(Debug, Clone)]
@@ -41,7 +40,7 @@ impl Layout {
     }
 
     pub(super) fn collections(&self) -> impl Iterator<Item = String> {
-        (0..COLLECTIONS).map(|number| self.collection(number))
+        (0..ROUND_COLLECTIONS).map(|number| self.collection(number))
     }
 
     fn collection(&self, number: u64) -> String {
@@ -50,7 +49,7 @@ impl Layout {
 
     fn kind(&self, sequence: u64) -> Kind {
         let (index, number) = (sequence / 2, sequence / 2 / PARTITIONS);
-        if sequence.is_multiple_of(2) || number >= COLLECTIONS {
+        if sequence.is_multiple_of(2) || number >= ROUND_COLLECTIONS {
             return Kind::AllocateId;
         }
         Kind::CreatePartition {

@@ -1,7 +1,7 @@
 //! Creates thousands of collections, each with flushed segments that are indexed and served.
 //!
-//! Everything uses the public API, as proxies, data nodes and operators would. Rows are reserved in one
-//! segment per collection, and the simulated data nodes write and flush them. A compaction then splits that
+//! Everything uses the public API, as proxies, data nodes and operators would. Space for rows is reserved in
+//! one segment per collection, and simulated data nodes write and flush it. A compaction then splits that
 //! segment into many, so a million segments take minutes instead of hours. Finally each collection is indexed
 //! and loaded, which the planner and the workers carry out.
 
@@ -64,7 +64,7 @@ pub(super) async fn fill(
 }
 
 /// Alters a property of the first collection. `iteration` makes each new value differ.
-pub(super) async fn change(client: &Client, iteration: u64) -> Result<(), BenchError> {
+pub(super) async fn alter_property(client: &Client, iteration: u64) -> Result<(), BenchError> {
     let request = v1::AlterCollectionRequest {
         database: DATABASE.to_owned(),
         name: "c0".to_owned(),
@@ -75,7 +75,6 @@ pub(super) async fn change(client: &Client, iteration: u64) -> Result<(), BenchE
     altered.map(drop).map_err(BenchError::call("change a collection"))
 }
 
-/// Runs `call` for each item, `IN_FLIGHT` at a time.
 async fn run_concurrently<T, R, F>(
     items: impl IntoIterator<Item = T>,
     meter: &ProgressMeter<'_>,
@@ -88,12 +87,12 @@ where
     let mut done = 0;
     let counted = calls.inspect_ok(|_| {
         done += 1;
-        meter.show(done);
+        meter.update(done);
     });
     counted.try_collect().await
 }
 
-/// Creates a collection and reserves its rows in a segment.
+/// Creates a collection, and reserves space for all its rows in one growing segment.
 async fn create_unsplit(client: &Client, number: u64, segments: u64) -> Result<UnsplitCollection, Error> {
     let name = format!("c{number}");
     let request = small_collection(DATABASE, name.clone());
@@ -148,7 +147,7 @@ async fn flush(client: &Client) -> Result<(), BenchError> {
             return Ok(());
         }
         if started.elapsed() > FLUSH_TIMEOUT {
-            return Err(BenchError::unsettled(
+            return Err(BenchError::not_ready(
                 "the data nodes",
                 FLUSH_TIMEOUT,
                 "some segments are not flushed",
@@ -177,14 +176,14 @@ async fn split(client: &Client, unsplit: &UnsplitCollection) -> Result<(), Error
             segment_id: unsplit.segment,
             version,
         }],
-        outputs: ids.map(output).collect(),
+        outputs: ids.map(compaction_output).collect(),
     };
     client.data().complete_compaction(request).await.map(drop)
 }
 
 /// A segment produced by a compaction: one file per field, and statistics for the primary key.
-fn output(id: u64) -> v1::CompactionOutput {
-    let log = |id, kind: v1::BinlogKind, fields: &[u64]| v1::Binlog {
+fn compaction_output(id: u64) -> v1::CompactionOutput {
+    let binlog = |id, kind: v1::BinlogKind, fields: &[u64]| v1::Binlog {
         id,
         kind: kind.into(),
         rows: ROWS,
@@ -200,8 +199,8 @@ fn output(id: u64) -> v1::CompactionOutput {
     v1::CompactionOutput {
         segment_id: id,
         binlogs: vec![
-            log(id, v1::BinlogKind::Insert, &FIELDS),
-            log(id + 1, v1::BinlogKind::Statistics, &FIELDS[2..3]),
+            binlog(id, v1::BinlogKind::Insert, &FIELDS),
+            binlog(id + 1, v1::BinlogKind::Statistics, &FIELDS[2..3]),
         ],
     }
 }

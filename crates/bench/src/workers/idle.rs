@@ -1,7 +1,7 @@
 //! Detects when a cluster and its workers are idle.
 //!
-//! This is measured instead of assumed after a delay: every assignment has a worker, the revision has stopped
-//! changing, and processor use is back at its baseline.
+//! This is measured instead of assumed after a delay: every work item (such as a segment to serve) has a
+//! worker, the revision has stopped changing, and processor use is back at its baseline.
 
 use std::time::Duration;
 
@@ -9,14 +9,13 @@ use tokio::time::{Instant, sleep};
 
 use super::leader::metrics;
 use crate::error::BenchError;
-use crate::host_stats::busy;
+use crate::host_stats::busy_cores;
 use crate::quorate::QuorateCluster;
 use crate::worker_pool::WorkerPool;
 
-/// The planner is considered done after this long without a change.
+/// Assigning work to workers counts as finished after this long without a new revision.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// How long assigning may take per thousand segments.
-const ASSIGN_TIMEOUT_PER_1000: Duration = Duration::from_secs(5);
+const ASSIGN_TIMEOUT_PER_1000_SEGMENTS: Duration = Duration::from_secs(5);
 const ASSIGN_TIMEOUT_MIN: Duration = Duration::from_secs(300);
 const BASELINE_TIME: Duration = Duration::from_secs(5);
 /// The length of each sample that is compared with the baseline.
@@ -50,7 +49,7 @@ impl IdleCpu {
                 return Ok(());
             }
             if started.elapsed() > max_wait {
-                return Err(BenchError::unsettled(
+                return Err(BenchError::not_ready(
                     "the cluster with its workers",
                     max_wait,
                     format!("{used:.2} cores are busy, compared with {:.2} when idle", self.0),
@@ -62,13 +61,13 @@ impl IdleCpu {
 
 async fn cores(cluster: &QuorateCluster, pool: &WorkerPool, time: Duration) -> f64 {
     let pids: Vec<u32> = cluster.pids().chain(pool.pids()).collect();
-    busy(&pids, time).await.iter().sum()
+    busy_cores(&pids, time).await.iter().sum()
 }
 
-/// Waits until every assignment has a worker and the revision has stopped changing.
+/// Waits until every work item has a worker and the revision has stopped changing.
 pub(super) async fn wait_until_assigned(cluster: &QuorateCluster, segments: u64) -> Result<(), BenchError> {
     let thousands = u32::try_from(segments / 1_000).unwrap_or(u32::MAX);
-    let max_wait = ASSIGN_TIMEOUT_MIN.max(ASSIGN_TIMEOUT_PER_1000.saturating_mul(thousands));
+    let max_wait = ASSIGN_TIMEOUT_MIN.max(ASSIGN_TIMEOUT_PER_1000_SEGMENTS.saturating_mul(thousands));
     let (started, mut last_revision, mut quiet_since) = (Instant::now(), 0.0, Instant::now());
     while quiet_since.elapsed() < QUIET_PERIOD {
         let metrics = metrics(cluster).await?;
@@ -77,7 +76,7 @@ pub(super) async fn wait_until_assigned(cluster: &QuorateCluster, segments: u64)
             (last_revision, quiet_since) = (revision, Instant::now());
         }
         if started.elapsed() > max_wait {
-            return Err(BenchError::unsettled(
+            return Err(BenchError::not_ready(
                 "the workers",
                 max_wait,
                 format!("{unassigned} assignments have no worker, and the latest revision is {revision}"),

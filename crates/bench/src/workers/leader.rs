@@ -9,16 +9,15 @@ use crate::quorate::QuorateCluster;
 use crate::system::System;
 
 /// Long, because a restarted replica has to load the whole state.
-pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const STABLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) async fn metrics(cluster: &QuorateCluster) -> Result<Metrics, BenchError> {
-    let leadership = cluster.settle(SETTLE_TIMEOUT).await?;
-    Metrics::of(cluster.process(leadership.leader)?).await
+    let leadership = cluster.wait_until_stable(STABLE_TIMEOUT).await?;
+    Metrics::fetch(cluster.process(leadership.leader)?).await
 }
 
-/// The current leader's resident memory, in bytes.
-pub(super) async fn memory(cluster: &QuorateCluster) -> Result<u64, BenchError> {
-    let leadership = cluster.settle(SETTLE_TIMEOUT).await?;
+pub(super) async fn leader_memory_bytes(cluster: &QuorateCluster) -> Result<u64, BenchError> {
+    let leadership = cluster.wait_until_stable(STABLE_TIMEOUT).await?;
     let pid = cluster.process(leadership.leader)?.pid();
     Ok(pid.and_then(resident_bytes).unwrap_or_default())
 }

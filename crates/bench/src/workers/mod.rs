@@ -3,7 +3,7 @@
 //!
 //! The failover gap (the client's write outage) is measured as in `quorate bench failover`, on the same
 //! cluster when it is empty and when it is full. The workers follow the real protocol and run in separate
-//! processes; the query node that is killed has a process to itself. An assignment counts as moved once a
+//! processes; the query node that is killed has a process to itself. A segment counts as reassigned once a
 //! linearizable read shows its new owner. Rows, files and searches are not simulated.
 
 mod fill;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::data_dir::DataDir;
 use crate::error::BenchError;
 use crate::fault::LeaderFault;
-use crate::host_stats::{self};
+use crate::host_stats;
 use crate::percentile::{Percentiles, milliseconds};
 use crate::progress::Progress;
 use crate::quorate::QuorateCluster;
@@ -32,21 +32,20 @@ use crate::system::System;
 use crate::worker_pool::{WorkerPool, WorkerSpec};
 
 use idle::{IdleCpu, wait_until_assigned};
-use leader::{SETTLE_TIMEOUT, memory, metrics};
+use leader::{STABLE_TIMEOUT, leader_memory_bytes, metrics};
 pub use options::WorkerOptions;
 pub use report::WorkerReport;
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the planner's processor use is measured.
-const PLANNING_TIME: Duration = Duration::from_secs(5);
+const PLANNER_SAMPLE_TIME: Duration = Duration::from_secs(5);
 /// The interval between changes when a busy planner is measured.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A replica's default grace period for a worker whose stream has broken.
+/// How long a replica waits by default before it ends the session of a worker whose stream has broken.
 const GRACE_MS: f64 = 1_000.0;
 /// The TTL of the workers' sessions. During the failover rounds, workers run only when the machine is
 /// otherwise idle, and can wait for minutes while a replica reloads a million segments. With a TTL such as 30
-/// s, they would lose their sessions, and the measured leaders would reassign everything.
+/// s, they would lose their sessions, and each new leader would reassign all segments.
 const TTL: Duration = Duration::from_secs(600);
 /// The query node that is killed.
 const VICTIM: &str = "victim";
@@ -63,20 +62,20 @@ pub fn workers<'a>(
 async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result<WorkerReport, BenchError> {
     options.check()?;
     let data_dir = DataDir::new(None)?;
-    let load_before = host_stats::load();
+    let load_before = host_stats::load_average();
     let cluster =
         Box::new(QuorateCluster::start(&options.program, options.replicas, None, data_dir.path()).await?);
     let monitor = StallMonitor::start(data_dir.path())
         .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
     progress(format!("started {} replicas", options.replicas));
     let mut pool = WorkerPool::new(options.program.clone(), &cluster.seeds());
-    let empty = rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
+    let empty = kill_rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
 
     let started = Instant::now();
-    let without_workers = memory(&cluster).await?;
+    let without_workers = leader_memory_bytes(&cluster).await?;
     spawn_workers(options, &mut pool)?;
-    pool.settled(options.workers, JOIN_TIMEOUT).await?;
-    let with_workers = memory(&cluster).await?;
+    pool.wait_for_sessions(options.workers, JOIN_TIMEOUT).await?;
+    let with_workers = leader_memory_bytes(&cluster).await?;
     progress(format!("{} workers have joined", options.workers));
     let client = cluster.control();
     Box::pin(fill::fill(
@@ -95,7 +94,7 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
             "{segments_served} segments are served, which is not the number created"
         )));
     }
-    let with_segments = memory(&cluster).await?;
+    let with_segments = leader_memory_bytes(&cluster).await?;
     progress(format!("all segments are indexed and served after {fill_s} s"));
 
     let idle = planner_cpu(&cluster, None).await?;
@@ -114,7 +113,7 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
     wait_until_assigned(&cluster, options.segments).await?;
 
     pool.lower_priority().await?;
-    let filled = rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
+    let filled = kill_rounds(&cluster, &pool, options.rounds, &monitor, progress).await?;
     drop(pool);
     cluster.stop().await;
     let failures = empty.iter().chain(&filled).map(failure_count).sum();
@@ -131,14 +130,14 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
         reassigned_ms: milliseconds(crate::clock::ns(reassigned)),
         grace_ms: GRACE_MS,
         options: options.clone(),
-        load: [load_before, host_stats::load()],
+        load: [load_before, host_stats::load_average()],
         at_unix_ms: host_stats::unix_ms(),
     })
 }
 
 /// Kills the leader repeatedly, each time after the cluster and its workers have become idle again. They must
 /// be idle when this is called.
-async fn rounds(
+async fn kill_rounds(
     cluster: &QuorateCluster,
     pool: &WorkerPool,
     rounds: u32,
@@ -147,8 +146,8 @@ async fn rounds(
 ) -> Result<Vec<Round>, BenchError> {
     let (mut done, idle_cpu) = (Vec::new(), IdleCpu::measure(cluster, pool).await);
     for number in 1..=rounds {
-        idle_cpu.wait_until_idle(cluster, pool, SETTLE_TIMEOUT).await?;
-        let round = Box::pin(round::run(cluster, LeaderFault::Kill, SETTLE_TIMEOUT, monitor)).await?;
+        idle_cpu.wait_until_idle(cluster, pool, STABLE_TIMEOUT).await?;
+        let round = Box::pin(round::run(cluster, LeaderFault::Sigkill, STABLE_TIMEOUT, monitor)).await?;
         let gap = round.gap_ns().map_or(0.0, milliseconds);
         let steps = round.steps.iter();
         let steps: Vec<String> = steps
@@ -178,7 +177,7 @@ fn failure_count(round: &Round) -> u64 {
 
 /// The numbers of segments assigned to the victim and to the other live query nodes.
 async fn segments_served(client: &Client) -> Result<(u64, u64), BenchError> {
-    let workers = client.workers().list_all();
+    let workers = client.workers().list_all(); // `worker.loads` counts its assignments by kind.
     let counted = workers.try_fold((0, 0), |(victim, others), worker| async move {
         let loads = worker.loads.iter();
         let segments = loads.filter(|load| load.kind() == v1::WorkKind::QuerySegment);
@@ -199,16 +198,16 @@ async fn planner_cpu(cluster: &QuorateCluster, writer: Option<&Client>) -> Resul
     const NAME: &str = "quorate_planning_seconds_sum";
     let (started, before) = (Instant::now(), metrics(cluster).await?.sum(NAME));
     match writer {
-        None => sleep(PLANNING_TIME).await,
+        None => sleep(PLANNER_SAMPLE_TIME).await,
         Some(client) => {
             let mut ticks = interval(CHANGE_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             for iteration in 0.. {
                 ticks.tick().await;
-                if started.elapsed() > PLANNING_TIME {
+                if started.elapsed() > PLANNER_SAMPLE_TIME {
                     break;
                 }
-                fill::change(client, iteration).await?;
+                fill::alter_property(client, iteration).await?;
             }
         }
     }
@@ -222,7 +221,7 @@ fn spawn_workers(options: &WorkerOptions, pool: &mut WorkerPool) -> Result<(), B
     let others = options.workers - options.query_nodes;
     let (data, index) = (others.div_ceil(3), (others - others.div_ceil(3)).div_ceil(2));
     let proxies = others - data - index;
-    let fast = ["--speed", "1000000", "--slots", "16"];
+    let fast_worker_flags = ["--speed", "1000000", "--slots", "16"];
     let kinds = [
         ("proxy", "proxy", proxies),
         ("data", "data", data),
@@ -237,7 +236,7 @@ fn spawn_workers(options: &WorkerOptions, pool: &mut WorkerPool) -> Result<(), B
             count,
             connections: count,
             ttl: TTL,
-            arguments: &fast,
+            arguments: &fast_worker_flags,
         };
         pool.spawn(&spec, options.replicas)?;
     }

@@ -44,7 +44,7 @@ impl WorkerOptions {
         if ![3, 5].contains(&replicas) {
             return reject(format!("--replicas is {replicas}; a failover needs 3 or 5"));
         }
-        // Half of the limit, because the rounds create collections of their own.
+        // Half of the limit, because each failover round creates further collections.
         let limit = COLLECTIONS_MAX as u64 / 2;
         if !(1..=limit).contains(&collections) {
             return reject(format!("--collections is {collections}; use 1 to {limit}"));

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::options::WorkerOptions;
 use crate::host_stats;
 use crate::percentile::Percentiles;
-use crate::table::aligned;
+use crate::table::text_table;
 
 /// The results of the workers benchmark.
 #[derive(Debug, Clone)]
@@ -24,16 +24,16 @@ pub struct WorkerReport {
     pub(super) bytes_per_segment: u64,
     /// The leader's memory per worker without assignments, in bytes.
     pub(super) bytes_per_worker: u64,
-    /// The fraction of a core that planning uses with no changes, and with 100 changes per second.
+    /// The fraction of a core used to assign work to workers, with 0 and with 100 catalog changes per second.
     pub(super) planner_cpu: [f64; 2],
     /// Segments of the query node that was killed.
     pub(super) victim_segments: u64,
     /// Milliseconds from that node's death until all its segments were reassigned.
     pub(super) reassigned_ms: f64,
-    /// The part of that time which was the grace period, in milliseconds.
+    /// The part of `reassigned_ms` in which the leader waited for that node to reconnect.
     pub(super) grace_ms: f64,
     pub(super) options: WorkerOptions,
-    pub(super) load: [Option<f64>; 2],
+    pub(super) load: [Option<f64>; 2], // The load average before and after the run.
     pub(super) at_unix_ms: u64,
 }
 
@@ -81,7 +81,7 @@ impl WorkerReport {
             let _ = write!(
                 text,
                 "\ngap in ms, as the client saw it\n{}",
-                aligned(&head, &rows)
+                text_table(&head, &rows)
             );
         }
         text

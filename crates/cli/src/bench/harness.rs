@@ -64,7 +64,6 @@ impl ResultFlags {
     }
 }
 
-/// Runs a benchmark, unless Ctrl-C interrupts it.
 pub(super) async fn run_interruptible<T>(
     benchmark: impl Future<Output = Result<T, BenchError>>,
 ) -> Result<T, Failure> {

@@ -20,7 +20,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME")]
         collection: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
     },
     /// Drop an alias; the collection is not affected
     #[command(after_help = "Example: quorate catalog alias drop latest")]
@@ -28,7 +28,7 @@ pub(super) enum Command {
         /// Alias name
         name: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
     },
     /// Point an alias at another collection
     #[command(after_help = "Example: quorate catalog alias alter latest --collection books2")]
@@ -39,7 +39,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME")]
         collection: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
     },
     /// Show one alias
     #[command(after_help = "Example: quorate catalog alias describe latest")]
@@ -47,7 +47,7 @@ pub(super) enum Command {
         /// Alias name
         name: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -57,7 +57,7 @@ pub(super) enum Command {
         /// Alias name
         name: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -68,98 +68,98 @@ pub(super) enum Command {
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         collection: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
 }
 
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
-    let root = client.root();
+    let root_coord = client.root();
     match command {
         Command::Create {
             name,
             collection,
-            within,
+            scope,
         } => {
-            let done = format!("points to collection {collection}");
+            let outcome = format!("points to collection {collection}");
             let request = v1::CreateAliasRequest {
-                database: within.database,
+                database: scope.database,
                 collection,
                 alias: name.clone(),
                 ..Default::default()
             };
-            root.create_alias(request).await?;
-            print_done(output, "alias", &name, &done)
+            root_coord.create_alias(request).await?;
+            print_done(output, "alias", &name, &outcome)
         }
-        Command::Drop { name, within } => {
+        Command::Drop { name, scope } => {
             let request = v1::DropAliasRequest {
-                database: within.database,
+                database: scope.database,
                 alias: name.clone(),
                 ..Default::default()
             };
-            let existed = root.drop_alias(request).await?.existed;
+            let existed = root_coord.drop_alias(request).await?.existed;
             print_dropped(output, "alias", &name, existed)
         }
         Command::Alter {
             name,
             collection,
-            within,
+            scope,
         } => {
-            let done = format!("now points to collection {collection}");
+            let outcome = format!("now points to collection {collection}");
             let request = v1::AlterAliasRequest {
-                database: within.database,
+                database: scope.database,
                 collection,
                 alias: name.clone(),
                 ..Default::default()
             };
-            root.alter_alias(request).await?;
-            print_done(output, "alias", &name, &done)
+            root_coord.alter_alias(request).await?;
+            print_done(output, "alias", &name, &outcome)
         }
         Command::Describe {
             name,
-            within,
+            scope,
             freshness,
         } => {
             let request = v1::DescribeAliasRequest {
-                database: within.database,
+                database: scope.database,
                 alias: name,
             };
-            let (response, position) = freshness.source(client).describe_alias(request).await?;
+            let (response, read_info) = freshness.reader(client).describe_alias(request).await?;
             let alias = response.alias.unwrap_or_default();
-            position.print(output, view::Alias::of(&alias), || view::describe_alias(&alias))
+            read_info.print_result(output, view::Alias::of(&alias), || view::describe_alias(&alias))
         }
         Command::Has {
             name,
-            within,
+            scope,
             freshness,
         } => {
             let request = v1::HasAliasRequest {
-                database: within.database,
+                database: scope.database,
                 alias: name,
             };
-            let (response, position) = freshness.source(client).has_alias(request).await?;
-            position.print_existence(output, response.exists)
+            let (response, read_info) = freshness.reader(client).has_alias(request).await?;
+            read_info.print_existence(output, response.exists)
         }
         Command::List {
             collection,
-            within,
+            scope,
             freshness,
         } => {
-            let source = freshness.source(client);
+            let reader = freshness.reader(client);
             let rows = pages(|page| {
-                let source = source.clone();
+                let reader = reader.clone();
                 let request = v1::ListAliasesRequest {
-                    database: within.database.clone(),
+                    database: scope.database.clone(),
                     collection: collection.clone(),
                     page: Some(page),
                 };
                 async move {
-                    let (response, position) = source.list_aliases(request).await?;
+                    let (response, read_info) = reader.list_aliases(request).await?;
                     Ok(Paged {
                         rows: response.aliases,
                         next_token: response.next_token,
-                        position,
+                        read_info,
                     })
                 }
             });

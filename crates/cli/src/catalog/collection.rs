@@ -24,7 +24,7 @@ pub(super) enum Command {
         /// Collection name
         name: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
     },
     /// Set and remove properties of a collection, or change its description
     #[command(
@@ -39,7 +39,7 @@ pub(super) enum Command {
         /// New collection name
         new_name: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         /// Database to move the collection to
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         to_database: String,
@@ -56,7 +56,7 @@ pub(super) enum Command {
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         id: Option<u64>,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -66,7 +66,7 @@ pub(super) enum Command {
         /// Collection name or alias
         name: String,
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -74,7 +74,7 @@ pub(super) enum Command {
     #[command(after_help = "Example: quorate catalog collection list --database library --output json")]
     List {
         #[command(flatten)]
-        within: InDatabase,
+        scope: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -98,7 +98,7 @@ pub(super) struct Create {
     /// Collection name
     name: String,
     #[command(flatten)]
-    within: InDatabase,
+    scope: InDatabase,
     /// Schema field; repeatable
     #[arg(
         long = "field",
@@ -136,7 +136,7 @@ pub(super) struct Alter {
     /// Collection name or alias
     name: String,
     #[command(flatten)]
-    within: InDatabase,
+    scope: InDatabase,
     /// A property to set; repeatable
     #[arg(
         long,
@@ -181,12 +181,12 @@ struct Created {
 }
 
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
-    let root = client.root();
+    let root_coord = client.root();
     match command {
         Command::Create(create) => {
             let request = create.request()?;
             let name = request.name.clone();
-            let response = root.create_collection(request).await?;
+            let response = root_coord.create_collection(request).await?;
             let created = Created {
                 collection_id: response.collection_id,
                 shards: response.shards.iter().map(view::Shard::of).collect(),
@@ -201,90 +201,90 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 )
             })
         }
-        Command::Drop { name, within } => {
+        Command::Drop { name, scope } => {
             let request = v1::DropCollectionRequest {
-                database: within.database,
+                database: scope.database,
                 name: name.clone(),
                 ..Default::default()
             };
-            let existed = root.drop_collection(request).await?.existed;
+            let existed = root_coord.drop_collection(request).await?.existed;
             print_dropped(output, "collection", &name, existed)
         }
         Command::Alter(alter) => {
             let request = v1::AlterCollectionRequest {
-                database: alter.within.database,
+                database: alter.scope.database,
                 name: alter.name.clone(),
                 set: to_map("--set", alter.set)?,
                 remove: alter.remove,
                 description: alter.description,
                 ..Default::default()
             };
-            root.alter_collection(request).await?;
+            root_coord.alter_collection(request).await?;
             print_done(output, "collection", &alter.name, "was altered")
         }
         Command::Rename {
             name,
             new_name,
-            within,
+            scope,
             to_database,
         } => {
-            let mut done = format!("was renamed to {new_name}");
+            let mut outcome = format!("was renamed to {new_name}");
             if !to_database.is_empty() {
-                done.push_str(&format!(" in database {to_database}"));
+                outcome.push_str(&format!(" in database {to_database}"));
             }
             let request = v1::RenameCollectionRequest {
-                database: within.database,
+                database: scope.database,
                 name: name.clone(),
                 new_name,
                 new_database: to_database,
                 ..Default::default()
             };
-            root.rename_collection(request).await?;
-            print_done(output, "collection", &name, &done)
+            root_coord.rename_collection(request).await?;
+            print_done(output, "collection", &name, &outcome)
         }
         Command::Describe {
             name,
             id,
-            within,
+            scope,
             freshness,
         } => {
             let request = v1::DescribeCollectionRequest {
-                database: within.database,
+                database: scope.database,
                 name: name.unwrap_or_default(),
                 collection_id: id.unwrap_or_default(),
             };
-            let (response, position) = freshness.source(client).describe_collection(request).await?;
+            let (response, read_info) = freshness.reader(client).describe_collection(request).await?;
             let collection = response.collection.unwrap_or_default();
-            position.print(output, view::Collection::of(&collection), || {
+            read_info.print_result(output, view::Collection::of(&collection), || {
                 view::describe_collection(&collection)
             })
         }
         Command::Has {
             name,
-            within,
+            scope,
             freshness,
         } => {
             let request = v1::HasCollectionRequest {
-                database: within.database,
+                database: scope.database,
                 name,
             };
-            let (response, position) = freshness.source(client).has_collection(request).await?;
-            position.print_existence(output, response.exists)
+            let (response, read_info) = freshness.reader(client).has_collection(request).await?;
+            read_info.print_existence(output, response.exists)
         }
-        Command::List { within, freshness } => {
-            let source = freshness.source(client);
+        Command::List { scope, freshness } => {
+            let reader = freshness.reader(client);
             let rows = pages(|page| {
-                let source = source.clone();
+                let reader = reader.clone();
                 let request = v1::ListCollectionsRequest {
-                    database: within.database.clone(),
+                    database: scope.database.clone(),
                     page: Some(page),
                 };
                 async move {
-                    let (response, position) = source.list_collections(request).await?;
+                    let (response, read_info) = reader.list_collections(request).await?;
                     Ok(Paged {
                         rows: response.collections,
                         next_token: response.next_token,
-                        position,
+                        read_info,
                     })
                 }
             });
@@ -303,7 +303,7 @@ impl Create {
             },
         };
         let mut request = v1::CreateCollectionRequest {
-            database: self.within.database,
+            database: self.scope.database,
             name: self.name,
             description: self.description,
             schema: Some(schema),

@@ -63,7 +63,7 @@ pub(super) enum Command {
 }
 
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
-    let root = client.root();
+    let root_coord = client.root();
     match command {
         Command::Create { name, properties } => {
             let properties = to_map("--property", properties)?;
@@ -72,7 +72,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 properties,
                 ..Default::default()
             };
-            let database_id = root.create_database(request).await?.database_id;
+            let database_id = root_coord.create_database(request).await?.database_id;
             print_created(output, "database", &name, "database_id", database_id)
         }
         Command::Drop { name } => {
@@ -80,7 +80,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 name: name.clone(),
                 ..Default::default()
             };
-            let existed = root.drop_database(request).await?.existed;
+            let existed = root_coord.drop_database(request).await?.existed;
             print_dropped(output, "database", &name, existed)
         }
         Command::Alter { name, set, remove } => {
@@ -90,33 +90,33 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 remove,
                 ..Default::default()
             };
-            root.alter_database(request).await?;
+            root_coord.alter_database(request).await?;
             print_done(output, "database", &name, "was altered")
         }
         Command::Describe { name, freshness } => {
             let request = v1::DescribeDatabaseRequest { name };
-            let (response, position) = freshness.source(client).describe_database(request).await?;
+            let (response, read_info) = freshness.reader(client).describe_database(request).await?;
             let database = response.database.unwrap_or_default();
-            position.print(output, view::Database::of(&database), || {
+            read_info.print_result(output, view::Database::of(&database), || {
                 view::describe_database(&database)
             })
         }
         Command::Has { name, freshness } => {
             let request = v1::HasDatabaseRequest { name };
-            let (response, position) = freshness.source(client).has_database(request).await?;
-            position.print_existence(output, response.exists)
+            let (response, read_info) = freshness.reader(client).has_database(request).await?;
+            read_info.print_existence(output, response.exists)
         }
         Command::List { freshness } => {
-            let source = freshness.source(client);
+            let reader = freshness.reader(client);
             let rows = pages(|page| {
-                let source = source.clone();
+                let reader = reader.clone();
                 async move {
                     let request = v1::ListDatabasesRequest { page: Some(page) };
-                    let (response, position) = source.list_databases(request).await?;
+                    let (response, read_info) = reader.list_databases(request).await?;
                     Ok(Paged {
                         rows: response.databases,
                         next_token: response.next_token,
-                        position,
+                        read_info,
                     })
                 }
             });

@@ -58,7 +58,7 @@ pub(super) enum Command {
 }
 
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
-    let root = client.root();
+    let root_coord = client.root();
     match command {
         Command::Create { name, selector } => {
             let request = v1::CreatePartitionRequest {
@@ -67,7 +67,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 name: name.clone(),
                 ..Default::default()
             };
-            let partition_id = root.create_partition(request).await?.partition_id;
+            let partition_id = root_coord.create_partition(request).await?.partition_id;
             print_created(output, "partition", &name, "partition_id", partition_id)
         }
         Command::Drop { name, selector } => {
@@ -77,7 +77,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 name: name.clone(),
                 ..Default::default()
             };
-            let existed = root.drop_partition(request).await?.existed;
+            let existed = root_coord.drop_partition(request).await?.existed;
             print_dropped(output, "partition", &name, existed)
         }
         Command::Describe {
@@ -90,9 +90,9 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 collection: selector.collection,
                 name,
             };
-            let (response, position) = freshness.source(client).describe_partition(request).await?;
+            let (response, read_info) = freshness.reader(client).describe_partition(request).await?;
             let partition = response.partition.unwrap_or_default();
-            position.print(output, view::Partition::of(&partition), || {
+            read_info.print_result(output, view::Partition::of(&partition), || {
                 view::describe_partition(&partition)
             })
         }
@@ -106,24 +106,24 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 collection: selector.collection,
                 name,
             };
-            let (response, position) = freshness.source(client).has_partition(request).await?;
-            position.print_existence(output, response.exists)
+            let (response, read_info) = freshness.reader(client).has_partition(request).await?;
+            read_info.print_existence(output, response.exists)
         }
         Command::List { selector, freshness } => {
-            let source = freshness.source(client);
+            let reader = freshness.reader(client);
             let rows = pages(|page| {
-                let source = source.clone();
+                let reader = reader.clone();
                 let request = v1::ListPartitionsRequest {
                     database: selector.database.clone(),
                     collection: selector.collection.clone(),
                     page: Some(page),
                 };
                 async move {
-                    let (response, position) = source.list_partitions(request).await?;
+                    let (response, read_info) = reader.list_partitions(request).await?;
                     Ok(Paged {
                         rows: response.partitions,
                         next_token: response.next_token,
-                        position,
+                        read_info,
                     })
                 }
             });

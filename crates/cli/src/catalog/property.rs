@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::exit::Failure;
 
-/// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Property {
     key: String,
@@ -51,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties() {
+    fn property_is_split_at_the_first_equals_sign() {
         let cases = [
             ("a=b", Ok(("a", "b"))),
             ("a=", Ok(("a", ""))),

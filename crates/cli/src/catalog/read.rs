@@ -24,17 +24,15 @@ pub(super) struct Freshness {
     stale: bool,
 }
 
-/// Where a read is sent.
 #[derive(Debug, Clone)]
-pub(super) enum Source {
+pub(super) enum Reader {
     Leader(Root),
-    Any(StaleRoot),
+    AnyReplica(StaleRoot),
 }
 
 /// The state that a read was served from, as JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(super) struct Position {
-    /// Revision of the metadata.
+pub(super) struct ReadInfo {
     revision: u64,
     /// The index of the last log entry that the response reflects.
     applied_index: u64,
@@ -49,7 +47,7 @@ pub(super) struct Position {
 struct Read<V> {
     #[serde(flatten)]
     view: V,
-    read: Position,
+    read: ReadInfo,
 }
 
 /// How long ago the replica heard from the leader, if it reported that.
@@ -58,18 +56,18 @@ struct LeaderContact(Option<Duration>);
 
 macro_rules! reads {
     ($($method:ident($request:ident) -> $response:ident;)*) => {
-        impl Source {
+        impl Reader {
             $(
-                pub(super) async fn $method(&self, request: v1::$request) -> Result<(v1::$response, Position), Error> {
+                pub(super) async fn $method(&self, request: v1::$request) -> Result<(v1::$response, ReadInfo), Error> {
                     let (response, contact) = match self {
                         Self::Leader(root) => (root.$method(request).await?, None),
-                        Self::Any(root) => {
+                        Self::AnyReplica(root) => {
                             let stale = root.$method(request).await?;
                             (stale.answer, Some(LeaderContact(stale.leader_contact)))
                         }
                     };
-                    let position = Position::of(response.position, contact);
-                    Ok((response, position))
+                    let read_info = ReadInfo::new(response.position, contact);
+                    Ok((response, read_info))
                 }
             )*
         }
@@ -92,17 +90,17 @@ reads! {
 }
 
 impl Freshness {
-    pub(super) fn source(self, client: &Client) -> Source {
+    pub(super) fn reader(self, client: &Client) -> Reader {
         if self.stale {
-            Source::Any(client.stale_root())
+            Reader::AnyReplica(client.stale_root())
         } else {
-            Source::Leader(client.root())
+            Reader::Leader(client.root())
         }
     }
 }
 
-impl Position {
-    fn of(position: Option<v1::ReadPosition>, contact: Option<LeaderContact>) -> Self {
+impl ReadInfo {
+    fn new(position: Option<v1::ReadPosition>, contact: Option<LeaderContact>) -> Self {
         let position = position.unwrap_or_default();
         let age = contact.and_then(|LeaderContact(age)| age);
         Self {
@@ -113,8 +111,8 @@ impl Position {
         }
     }
 
-    /// Prints the result of a read that was served at this position.
-    pub(super) fn print(
+    /// Prints the result of a read, with this revision and log index in JSON, and a note if it is stale.
+    pub(super) fn print_result(
         self,
         output: &Output,
         view: impl Serialize,
@@ -127,7 +125,7 @@ impl Position {
 
     /// Prints the result of a `has` command.
     pub(super) fn print_existence(self, output: &Output, exists: bool) -> Result<(), Failure> {
-        self.print(output, json!({ "exists": exists }), || format!("{exists}\n"))
+        self.print_result(output, json!({ "exists": exists }), || format!("{exists}\n"))
     }
 
     fn note_staleness(self) {
@@ -156,7 +154,7 @@ impl Position {
 pub(super) struct Paged<T> {
     pub(super) rows: Vec<T>,
     pub(super) next_token: String,
-    pub(super) position: Position,
+    pub(super) read_info: ReadInfo,
 }
 
 /// Streams the rows of all pages. `fetch` requests one page.
@@ -179,7 +177,7 @@ where
             })
             .await?;
             if token.is_empty() {
-                page.position.note_staleness();
+                page.read_info.note_staleness();
             }
             rows = page.rows.into();
             if page.next_token == token && !token.is_empty() {
@@ -201,16 +199,17 @@ mod tests {
 
     use super::*;
 
-    async fn listed(pages: &[(&str, &[u32], &str)]) -> Result<Vec<u32>, Error> {
+    /// Each page is (its token, its rows, the next token).
+    async fn list_all(pages: &[(&str, &[u32], &str)]) -> Result<Vec<u32>, Error> {
         super::pages(|page: v1::Page| {
             let (_, rows, next) = pages.iter().find(|(token, ..)| *token == page.token).unwrap();
             let (rows, next_token) = (rows.to_vec(), (*next).to_owned());
-            let position = Position::of(None, None);
+            let read_info = ReadInfo::new(None, None);
             async move {
                 Ok(Paged {
                     rows,
                     next_token,
-                    position,
+                    read_info,
                 })
             }
         })
@@ -219,13 +218,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rows_of_all_pages_in_order() {
-        let none = listed(&[("", &[], "")]).await.unwrap();
+    async fn listing_yields_all_pages_in_order_and_rejects_a_repeated_token() {
+        let none = list_all(&[("", &[], "")]).await.unwrap();
         assert!(none.is_empty());
         let pages: &[(&str, &[u32], &str)] = &[("", &[1, 2], "b"), ("b", &[], "c"), ("c", &[3], "")];
-        assert_eq!(listed(pages).await.unwrap(), [1, 2, 3]);
+        assert_eq!(list_all(pages).await.unwrap(), [1, 2, 3]);
         let repeating: &[(&str, &[u32], &str)] = &[("", &[1], "b"), ("b", &[2], "b")];
-        assert!(matches!(listed(repeating).await, Err(Error::Protocol { .. })));
+        assert!(matches!(list_all(repeating).await, Err(Error::Protocol { .. })));
     }
 
     #[test]
@@ -252,10 +251,10 @@ mod tests {
             ),
         ];
         for (contact, want) in cases {
-            let text = Position::of(position, contact).staleness();
+            let text = ReadInfo::new(position, contact).staleness();
             assert_eq!(text.as_deref(), want);
         }
-        let huge = Position::of(None, Some(LeaderContact(Some(Duration::MAX))));
+        let huge = ReadInfo::new(None, Some(LeaderContact(Some(Duration::MAX))));
         assert_eq!(huge.leader_contact_ms, Some(u64::MAX));
     }
 }

@@ -1,7 +1,7 @@
 //! The JSON form of a schema, which `describe --output json` prints and `--schema` reads.
 //!
-//! Malformed input is rejected with its position before any request is sent. The cluster checks Milvus's
-//! rules for schemas.
+//! Malformed input is rejected with the location of the error, before any request is sent. The cluster checks
+//! Milvus's rules for schemas.
 
 mod default;
 mod field;
@@ -26,7 +26,7 @@ json_view! {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     pub(crate) struct Schema from schema: v1::Schema {
-        /// In the order of their declaration.
+        /// The fields, in declaration order.
         fields: Vec<Field> = schema.fields.iter().map(Field::of).collect(),
         /// Rows may carry fields that are not named here.
         #[serde(default)]
@@ -57,13 +57,13 @@ json_view! {
         nullable: bool,
         #[serde(default)]
         default_value: Option<serde_json::Value> = field.default_value.as_ref().map(default::to_json),
-        /// For a vector; otherwise 0.
+        /// The dimension of a vector field; 0 for other types.
         #[serde(default)]
         dimension: u32,
-        /// For a varchar; otherwise 0.
+        /// The maximum length of a varchar field; 0 for other types.
         #[serde(default)]
         max_length: u32,
-        /// For an array; otherwise 0.
+        /// The maximum number of elements of an array field; 0 for other types.
         #[serde(default)]
         max_capacity: u32,
         #[serde(default)]
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_schema_is_rejected_with_its_position() {
+    fn invalid_schema_is_rejected_with_the_error_location() {
         let huge = "x".repeat(REQUEST_BYTES_MAX + 1);
         let deep = "[".repeat(100_000);
         let cases = [

@@ -1,6 +1,6 @@
 //! The JSON and table forms of catalog objects.
 //!
-//! Within a major version, JSON fields are only added. [`super::read`] adds the position of the read.
+//! Within a major version, JSON fields are only added. [`super::read`] adds the revision of the read.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use quorate::Profile;
 use quorate_config::value;
 
-/// Each worker keeps a stream open.
+/// The number of simulated workers is limited, because each keeps a gRPC stream open.
 const WORKERS_MAX: u16 = 1_000;
 
 const AFTER_HELP: &str = "\

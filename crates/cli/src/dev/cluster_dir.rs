@@ -1,4 +1,4 @@
-//! The cluster's directory: a temporary one, or one that the user named.
+//! The data directory of a `quorate dev` cluster: a temporary one, or one that the user named.
 //!
 //! A temporary directory is removed on drop, even after a panic. A user's directory must be empty or hold a
 //! cluster of the same size, and only one process can use it at a time.
@@ -11,30 +11,20 @@ use tempfile::TempDir;
 
 /// Locked while the directory is in use. It also marks the directory as one that `quorate dev` created.
 const LOCK: &str = "quorate-dev.lock";
-/// Names of the replicas' directories.
-const REPLICAS: [&str; 5] = ["a", "b", "c", "d", "e"];
+const REPLICA_DIRS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClusterDirError {
-    /// The directory holds other files.
     #[error("{} is not empty and was not created by quorate dev; choose an empty or new directory", .0.display())]
-    Foreign(PathBuf),
-    /// The directory holds a cluster of another size.
+    HasOtherFiles(PathBuf),
     #[error("{} holds a cluster of {existing} replicas; use --replicas {existing}, or another directory", .path.display())]
-    Size {
-        path: PathBuf,
-        /// How many replicas have their data there.
-        existing: usize,
-    },
-    /// Another `quorate dev` has locked the directory.
+    ReplicaCountMismatch { path: PathBuf, existing: usize },
     #[error("{} is in use by another quorate dev; stop that one or choose another directory", .0.display())]
     InUse(PathBuf),
     #[error("the directory {} cannot be used: {cause}", .path.display())]
     Io { path: PathBuf, cause: io::Error },
 }
 
-/// The directory of the cluster.
 #[derive(Debug)]
 pub(super) struct ClusterDir {
     path: PathBuf,
@@ -43,7 +33,6 @@ pub(super) struct ClusterDir {
 }
 
 impl ClusterDir {
-    /// Creates a directory in the system's temporary directory.
     pub(super) fn temporary() -> Result<Self, ClusterDirError> {
         let created = tempfile::Builder::new().prefix("quorate-dev-").tempdir();
         let io_error = |cause| ClusterDirError::Io {
@@ -69,7 +58,7 @@ impl ClusterDir {
         let empty = std::fs::read_dir(&path).map_err(io_error)?.next().is_none();
         let lock = path.join(LOCK);
         if !empty && !lock.exists() {
-            return Err(ClusterDirError::Foreign(path));
+            return Err(ClusterDirError::HasOtherFiles(path));
         }
         let lock = File::options()
             .create(true)
@@ -82,9 +71,12 @@ impl ClusterDir {
             Err(TryLockError::WouldBlock) => return Err(ClusterDirError::InUse(path)),
             Err(TryLockError::Error(cause)) => return Err(io_error(cause)),
         }
-        let existing = REPLICAS.iter().filter(|name| path.join(name).is_dir()).count();
+        let existing = REPLICA_DIRS
+            .iter()
+            .filter(|name| path.join(name).is_dir())
+            .count();
         if existing != 0 && existing != replicas {
-            return Err(ClusterDirError::Size { path, existing });
+            return Err(ClusterDirError::ReplicaCountMismatch { path, existing });
         }
         Ok(Self {
             path,
@@ -157,7 +149,7 @@ mod tests {
         drop(dir);
         assert!(matches!(
             ClusterDir::open(&path, 5),
-            Err(ClusterDirError::Size { existing: 3, .. })
+            Err(ClusterDirError::ReplicaCountMismatch { existing: 3, .. })
         ));
         ClusterDir::open(&path, 3)
             .expect("the directory can be reopened")

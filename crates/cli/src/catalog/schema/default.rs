@@ -5,7 +5,6 @@
 use quorate_client::v1::{DataType, DefaultValue, default_value::Kind};
 use serde_json::{Number, Value};
 
-/// Parses a default value from the command line.
 pub(super) fn from_text(data_type: DataType, text: &str) -> Result<DefaultValue, String> {
     let invalid = |what: &str| format!("the default {text:?} is {what}");
     let kind = match scalar_type(data_type)? {
@@ -54,7 +53,6 @@ pub(super) fn to_json(default: &DefaultValue) -> Value {
     }
 }
 
-/// Formats the default for a table.
 pub(crate) fn show(default: &DefaultValue) -> String {
     to_json(default).to_string()
 }

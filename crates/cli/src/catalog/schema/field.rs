@@ -105,7 +105,7 @@ struct Item {
     value: Option<String>,
 }
 
-/// Splits at the commas that are not in quotes. Quotes count only where a value begins.
+/// Splits at the commas that are not in quotes. A quote is special only at the start of a value.
 fn split(text: &str) -> Result<Vec<Item>, String> {
     let mut items = Vec::new();
     let mut rest = text;
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn fields() {
+    fn valid_fields_are_parsed() {
         let cases = [
             ("a:json", field("a", DataType::Json, |_| {})),
             (
