@@ -1,4 +1,5 @@
-//! `quorate etcd`, and the binary under the name `etcd`: runs one replica with etcd's flags, variables and file.
+//! `quorate etcd`: runs one replica, configured with etcd's flags, environment variables or configuration
+//! file. The binary does the same when it is invoked under the name `etcd`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -26,7 +27,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     /// The process's arguments, if it was started under the name `etcd`.
-    pub(crate) fn of_process() -> Option<Self> {
+    pub(crate) fn if_invoked_as_etcd() -> Option<Self> {
         let mut arguments = std::env::args_os();
         let is_etcd = Path::new(&arguments.next()?).file_name()? == "etcd";
         is_etcd.then(|| Self {
@@ -73,7 +74,8 @@ fn builder(member: &Member) -> Builder {
     builder
 }
 
-/// etcd's four lines, with the release whose API Quorate serves, and then Quorate's own version.
+/// Imitates `etcd --version`, reporting the etcd release whose API Quorate serves, and adds Quorate's
+/// version.
 fn version() -> String {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -94,7 +96,7 @@ mod tests {
     use super::*;
 
     /// Parses `line` as the flags of member `a`. Returns `None` if the configuration is rejected.
-    fn checked(data_dir: &Path, line: &str) -> Option<Member> {
+    fn parse_member(data_dir: &Path, line: &str) -> Option<Member> {
         let line = format!("--name a --data-dir {} {line}", data_dir.display());
         let arguments = Vec::from_iter(line.split_whitespace().map(OsString::from));
         let Ok(CommandLine::Start(flags)) = etcd::parse_command_line(&arguments) else {
@@ -112,14 +114,15 @@ mod tests {
             "--initial-cluster a=http://h:2380,b=http://h:2381,c=http://h:2382 --listen-client-urls http://0.0.0.0:7",
             "--initial-cluster c=http://c:1,=http://b:1,a=http://a:1,=http://d:1 --initial-cluster-state existing",
         ] {
-            checked(directory.path(), line).expect(line);
+            parse_member(directory.path(), line).expect(line);
         }
     }
 
     #[test]
-    fn a_restart_accepts_a_list_that_could_not_form_a_cluster() {
+    fn initial_cluster_that_is_rejected_at_bootstrap_is_accepted_on_restart() {
         let directory = tempfile::tempdir().unwrap();
-        let joins = |line: &str| checked(directory.path(), line).map(|member| member.cluster.joins);
+        // `joins` means that the member joins an existing cluster instead of bootstrapping a new one.
+        let joins = |line: &str| parse_member(directory.path(), line).map(|member| member.cluster.joins);
         let lines = [
             "--initial-cluster a=http://a:1,b=http://b:1,c=http://c:1,d=http://d:1,e=http://e:1,f=http://f:1",
             "--initial-cluster a=http://a:1 --initial-cluster-state existing",

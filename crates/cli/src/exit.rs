@@ -17,7 +17,7 @@ pub(crate) enum Failure {
     /// The cluster did not respond before the deadline.
     #[error("{0}")]
     Unavailable(String),
-    /// A fault stopped the replica.
+    /// A fatal error, such as a disk failure, stopped the replica.
     #[error("{0}")]
     Fault(String),
     /// Standard output was closed, as by `quorate ... | head`. This is not an error.
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_failure_has_its_code() {
+    fn each_failure_maps_to_its_exit_code() {
         let line = || "why".to_owned();
         let cases = [
             (Failure::Failed(line()), 1),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_client_have_their_codes() {
+    fn client_errors_map_to_failures_with_advice() {
         let unavailable = |outcome| Error::Unavailable {
             outcome,
             why: "no replica responded".to_owned(),
@@ -147,9 +147,9 @@ mod tests {
                 "Unimplemented: what?; check that --seeds lists Quorate replicas of this version",
             ),
         ];
-        for (name, error, code, message) in cases {
+        for (name, error, variant, message) in cases {
             let message = message.to_owned();
-            assert_eq!(Failure::from(error), code(message), "{name}");
+            assert_eq!(Failure::from(error), variant(message), "{name}");
         }
     }
 

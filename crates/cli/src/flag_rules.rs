@@ -1,4 +1,5 @@
-//! Rules that hold for the flags of every subcommand.
+//! Adjusts the clap flags of every subcommand in the same way: case-insensitive values, path validation,
+//! aliases of `--output`, and the handling of environment variables.
 
 use std::any::TypeId;
 use std::path::PathBuf;
@@ -8,7 +9,6 @@ use clap::{Arg, Command};
 use quorate_config::environment::{Environment, SEEDS_VARIABLES};
 use quorate_config::value;
 
-/// Applies the rules to `command` and its subcommands.
 pub(crate) fn apply(command: Command, environment: &Environment) -> Command {
     command
         .mut_args(|flag| adjust(flag, environment))

@@ -48,8 +48,8 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let parse_name = |name: &str| MemberName::new(name).map_err(|error| Failure::Usage(error.to_string()));
     let (name, source) = (parse_name(&arguments.name)?, parse_name(&arguments.from)?);
-    let listed = quorate_config::parse_list(&arguments.replicas, None);
-    let listed = listed.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
+    let members = quorate_config::parse_list(&arguments.replicas, None);
+    let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| recover::failure(&error))?;
     let last = copy.last();
     note(&format!(
@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             "nothing was changed; add --yes to fork this directory".to_owned(),
         ));
     }
-    let forked = copy.fork(&listed, &source).await.map_err(|error| match &error {
+    let forked = copy.fork(&members, &source).await.map_err(|error| match &error {
         ForkError::Recover(error) => recover::failure(error),
         _ => Failure::Usage(chain(&error)),
     })?;

@@ -1,7 +1,7 @@
 //! `quorate index`: manages the indexes of collections, and shows their build progress.
 //!
-//! A write is applied at most once, and each page of a listing is consistent. The cluster checks whether an
-//! index suits its field.
+//! Each change is applied at most once, even if it is retried. The server, not this command, checks that the
+//! index type suits the field.
 
 pub(crate) mod view;
 

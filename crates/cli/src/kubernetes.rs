@@ -49,7 +49,7 @@ struct Reconcile {
     #[arg(long, conflicts_with_all = ["watch", "enable_auth"])]
     check: bool,
     #[command(flatten)]
-    request: Request,
+    request: RebuildFlags,
     #[command(flatten)]
     connection: Connection,
 }
@@ -59,7 +59,7 @@ struct Preflight {
     #[command(flatten)]
     target: Target,
     /// The size that the StatefulSet is about to get: 3 or 5
-    #[arg(long, value_name = "COUNT", value_parser = size)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_size)]
     replicas: usize,
     /// The name of a recovery that is about to be configured
     #[arg(long, value_name = "NAME")]
@@ -68,7 +68,7 @@ struct Preflight {
     #[arg(long, value_name = "MS", default_value = "4m", value_parser = |text: &str| millis(text, 0..=DAY_MS))]
     give_up_after_ms: u64,
     #[command(flatten)]
-    request: Request,
+    request: RebuildFlags,
     #[command(flatten)]
     connection: Connection,
 }
@@ -76,7 +76,7 @@ struct Preflight {
 #[derive(Debug, clap::Args)]
 struct Prepare {
     /// Identifies the restore or recovery: letters, digits and hyphens
-    #[arg(long, value_name = "KEY", value_parser = key)]
+    #[arg(long, value_name = "KEY", value_parser = parse_key)]
     key: String,
     /// Its progress, as `reconcile` has stored it in the ConfigMap
     #[arg(long, value_name = "JSON", value_parser = Progress::parse)]
@@ -126,9 +126,10 @@ struct Target {
     service_account_dir: PathBuf,
 }
 
+// "Release" is the Helm release, and a "rebuild" is a restore from a backup or a recovery from one pod.
 /// What the release that this process belongs to asks for.
 #[derive(Debug, clap::Args)]
-struct Request {
+struct RebuildFlags {
     /// The restore or recovery that may be started, as the pod template names it
     #[arg(long, value_name = "NAME")]
     rebuild: Option<String>,
@@ -140,14 +141,14 @@ struct Request {
     rollback: bool,
 }
 
-fn size(text: &str) -> Result<usize, String> {
+fn parse_size(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
         .filter(|size| is_supported_size(*size))
         .ok_or_else(|| "choose 3 or 5".to_owned())
 }
 
-fn key(text: &str) -> Result<String, String> {
+fn parse_key(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
         Ok(text.to_owned())
     } else {
@@ -229,8 +230,8 @@ impl From<Target> for quorate_kubernetes::Target {
     }
 }
 
-impl From<Request> for RebuildRequest {
-    fn from(flags: Request) -> Self {
+impl From<RebuildFlags> for RebuildRequest {
+    fn from(flags: RebuildFlags) -> Self {
         Self {
             rebuild: flags.rebuild,
             restore: flags.restore,
@@ -253,7 +254,7 @@ impl quorate_kubernetes::Connection for Connection {
         self.deadline()
     }
 
-    /// Reads the password as the client library does.
+    /// Strips a byte order mark and trailing newlines from the password, as the client library does.
     fn root_password(&self) -> Result<String, Error> {
         let (Some("root"), Some(path)) = (self.user.as_deref(), &self.password_file) else {
             return Err(Error::Usage(

@@ -76,19 +76,19 @@ async fn confirmed_leader(client: &Client) -> Result<Leader, Failure> {
         }
         Err(error) => return Err(error.into()),
     }
-    // The leader may have changed meanwhile. The latest one served the read.
-    let now = client.leader().borrow().clone();
-    Ok(now.unwrap_or(cached))
+    // The leader may have changed during the read. The client's latest leader is the one that served it.
+    let latest = client.leader().borrow().clone();
+    Ok(latest.unwrap_or(cached))
 }
 
 async fn transfer(client: &Client, to: Option<&str>) -> Result<Leader, Failure> {
     client.ready().await?;
-    let to = to.map(|to| node(to, &client.members())).transpose()?;
+    let to = to.map(|to| find_node(to, &client.members())).transpose()?;
     Ok(client.cluster().transfer_leadership(to).await?)
 }
 
 /// The member with this name, or else with this node id.
-fn node(text: &str, members: &[v1::MemberInfo]) -> Result<NodeId, Failure> {
+fn find_node(text: &str, members: &[v1::MemberInfo]) -> Result<NodeId, Failure> {
     let named = members.iter().find(|member| member.name == text);
     let id: Option<u64> = text.parse().ok();
     let found = named.or_else(|| members.iter().find(|member| Some(member.node_id) == id));
@@ -161,10 +161,10 @@ mod tests {
             ("18446744073709551616", None),
         ];
         for (text, want) in cases {
-            let got = node(text, &members()).ok().map(|node| node.0);
+            let got = find_node(text, &members()).ok().map(|node| node.0);
             assert_eq!(got, want, "{text:?}");
         }
-        let error = node("x", &members()).unwrap_err();
+        let error = find_node("x", &members()).unwrap_err();
         let want = "--to x: no replica has this name or node id; the replicas are a (1), 1 (2), c\u{1b} (3)";
         assert_eq!(error, Failure::Usage(want.to_owned()));
     }

@@ -149,6 +149,7 @@ fn command(environment: &Environment) -> clap::Command {
 /// Runs the program.
 #[must_use]
 pub fn main() -> ExitCode {
+    // `quorate run` starts this binary again as its watchdog process.
     if let Some(code) = quorate_supervisor::run_if_watchdog() {
         return code;
     }
@@ -163,7 +164,7 @@ pub fn main() -> ExitCode {
 }
 
 fn parse(environment: &Environment) -> Result<Command, Failure> {
-    if let Some(arguments) = etcd::Arguments::of_process() {
+    if let Some(arguments) = etcd::Arguments::if_invoked_as_etcd() {
         return Ok(Command::Etcd(arguments));
     }
     let matches = command(environment).try_get_matches();
@@ -182,7 +183,7 @@ pub fn check_configuration(text: &str) -> Result<(), String> {
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
-    // `serve`, `etcd` and `config` report every unknown variable themselves. Other commands report only
+    // `serve`, `etcd` and `config` report every unknown environment variable. Other commands report only
     // likely typos, because they run in scripts that may define their own variables.
     if !matches!(
         subcommand,

@@ -1,4 +1,4 @@
-//! `quorate load` and `quorate release`: choose what the query nodes serve.
+//! `quorate load` and `quorate release`: load collections or partitions on query nodes, or release them.
 //!
 //! Each command sends one request. With `--wait`, `load` then polls until loading is complete.
 
@@ -23,7 +23,7 @@ struct Target {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     collection: String,
     #[command(flatten)]
-    within: InDatabase,
+    in_database: InDatabase,
     /// Only this partition; repeatable [default: the whole collection]
     #[arg(long = "partition", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     partitions: Vec<String>,
@@ -74,11 +74,11 @@ pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
     let replicas = loaded?;
     output.result(&json!({ "replicas": replicas }), || {
         let done = if arguments.wait { "is" } else { "is being" };
-        let copies = if replicas == 1 { "replica" } else { "replicas" };
+        let noun = if replicas == 1 { "replica" } else { "replicas" };
         sentence(
             "collection",
             &name,
-            &format!("{done} loaded in {replicas} {copies}"),
+            &format!("{done} loaded in {replicas} {noun}"),
         )
     })
 }
@@ -87,7 +87,7 @@ pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
 async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure> {
     let Target {
         collection,
-        within,
+        in_database,
         partitions,
     } = &arguments.target;
     let replicas = arguments.replicas.unwrap_or(0);
@@ -95,7 +95,7 @@ async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure>
     if partitions.is_empty() {
         let request = v1::LoadCollectionRequest {
             request: None,
-            database: within.database.clone(),
+            database: in_database.database.clone(),
             collection: collection.clone(),
             replicas,
             resource_groups: arguments.resource_groups.clone(),
@@ -104,7 +104,7 @@ async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure>
     }
     let request = v1::LoadPartitionsRequest {
         request: None,
-        database: within.database.clone(),
+        database: in_database.database.clone(),
         collection: collection.clone(),
         partitions: partitions.clone(),
         replicas,
@@ -115,7 +115,7 @@ async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure>
 
 async fn wait(client: &Client, target: &Target, deadline: Instant) -> Result<(), Failure> {
     let request = v1::GetLoadStateRequest {
-        database: target.within.database.clone(),
+        database: target.in_database.database.clone(),
         collection: target.collection.clone(),
         partitions: target.partitions.clone(),
     };
@@ -157,7 +157,7 @@ pub(crate) async fn release(arguments: Release) -> Result<(), Failure> {
 async fn request_release(client: &Client, target: Target) -> Result<bool, Failure> {
     let Target {
         collection,
-        within: InDatabase { database },
+        in_database: InDatabase { database },
         partitions,
     } = target;
     let query = client.query();

@@ -1,7 +1,7 @@
 //! `quorate loaded`: shows loaded collections, their progress, and the query nodes that serve them.
 //!
-//! Reads are linearizable. A replica here is an in-memory copy of a collection, as in Milvus, and not a Raft
-//! member. That is why replicas are listed here, and not by a top-level command.
+//! Reads are linearizable. In this file, a replica is an in-memory copy of a collection, as in Milvus, and
+//! not a Raft member.
 
 mod view;
 
@@ -28,7 +28,7 @@ enum Command {
     #[command(after_help = "Example: quorate loaded list --database library")]
     List {
         #[command(flatten)]
-        within: InDatabase,
+        in_database: InDatabase,
     },
     /// Show the load progress of a collection or of some of its partitions
     #[command(
@@ -79,9 +79,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 async fn show(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
     let query = client.query();
     match command {
-        Command::List { within } => {
+        Command::List { in_database } => {
             let rows = query.show_load_collections_all(v1::ShowLoadCollectionsRequest {
-                database: within.database,
+                database: in_database.database,
                 page: None,
             });
             output.listing(rows, view::Collection::of).await

@@ -125,7 +125,7 @@ async fn execute(client: &Client, command: Command, deadline: Instant) -> Result
         Command::Replace { old, new } => {
             let list = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
             let (old, new) = (list.node(&old)?, list.node(&new)?);
-            // Force the change: the number of voters stays the same, even if it is even.
+            // Force the change: a replacement keeps the voter count, so an even count need not be rejected.
             change(client, vec![new], vec![old], true).await
         }
     }
@@ -178,8 +178,8 @@ async fn read_members(client: &Client) -> Result<MemberList, Failure> {
     Ok(MemberList::of(leader.node.0, &status))
 }
 
-/// Like [`read_members`], plus the members that were added but have not joined yet, if the caller may list
-/// them and the leader supports that.
+/// Like [`read_members`], but also returns the members that were added and have not joined yet. Those are
+/// omitted if the caller lacks permission or the leader lacks the RPC.
 async fn read_members_with_unstarted(client: &Client) -> Result<MemberList, Failure> {
     let unstarted = match client.cluster().pending_members().await {
         Ok(unstarted) => unstarted,
@@ -189,7 +189,6 @@ async fn read_members_with_unstarted(client: &Client) -> Result<MemberList, Fail
     Ok(read_members(client).await?.with_unstarted(unstarted))
 }
 
-/// Waits until all of `names` are members and have caught up.
 async fn wait_until_caught_up(
     client: &Client,
     names: &[String],

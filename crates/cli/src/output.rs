@@ -54,7 +54,7 @@ pub(crate) fn tabled<V: Listed>(rows: &[V]) -> String {
     table.take()
 }
 
-/// Standard output.
+/// Prints results to standard output in the chosen format.
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) format: Format,
@@ -73,7 +73,6 @@ impl Output {
         }
     }
 
-    /// Writes a complete listing.
     pub(crate) fn rows<V: Listed>(&self, rows: &[V]) -> Result<(), Failure> {
         match self.format {
             Format::Table => write(&tabled(rows)),
@@ -115,7 +114,7 @@ pub(crate) fn note(text: &str) {
     eprintln!("quorate: {}", text::plain(text));
 }
 
-/// Writes whole lines.
+/// Writes `lines` to standard output, and flushes it.
 pub(crate) fn write(lines: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(lines.as_bytes())?;

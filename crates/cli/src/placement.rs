@@ -1,8 +1,8 @@
 //! `quorate explain` and `quorate move`: explain or change where channels, segments and index tasks are
 //! assigned.
 //!
-//! The reasons are the ones that the cluster's planner uses. A move is not permanent unless balancing is
-//! paused.
+//! The explanations come from the leader's planner, which assigns this work to workers. The balancer may
+//! later undo a manual move, unless balancing is paused.
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::v1;
@@ -92,13 +92,13 @@ impl AssignmentSelector {
     }
 }
 
-/// The command that explains the assignments of a collection that `flags` select.
+/// Formats a `quorate explain` command line for a collection, with `flags` appended.
 pub(crate) fn explain_command(collection: &str, database: &str, flags: &str) -> String {
-    let within = match database {
+    let database_flag = match database {
         "" | "default" => String::new(),
         _ => format!(" --database {database}"),
     };
-    format!("quorate explain {collection}{within} {flags}")
+    format!("quorate explain {collection}{database_flag} {flags}")
 }
 
 json_view! {
@@ -106,8 +106,9 @@ json_view! {
     struct View from explanation: v1::Explanation {
         #[serde(flatten)]
         work: WorkId = WorkId::of(&explanation.work.unwrap_or_default()),
-        /// The state of the assignment, such as `held` or `absent`.
+        /// The state, such as `held` (a worker has it) or `absent` (there is no assignment).
         standing: String = enum_name::standing(explanation.standing),
+        /// The worker that has the assignment now.
         holder: String,
         /// The worker that gets the assignment next, if any.
         next: String,
@@ -119,8 +120,7 @@ impl View {
     fn show(&self) -> String {
         let reasons = wrapped(&plain(&self.sentences.join(" ")), WIDTH, 2);
         let standing = match self.standing.as_str() {
-            // "absent" would suggest that the segment is missing, although only its assignment is. The
-            // reasons explain that.
+            // Omit "absent", which would suggest that the segment is missing when only its assignment is.
             "absent" => String::new(),
             standing => format!(": {standing}"),
         };

@@ -133,7 +133,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-/// Returns the exit code.
+/// Runs the proxy until `program` exits or, without a program, until a signal. Returns the exit code.
 async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> {
     let proxy = Proxy::start(settings).await.map_err(|error| match error {
         Error::Tls(_) => Failure::Usage(error.to_string()),

@@ -49,7 +49,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let name = MemberName::new(&arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
-    let listed = arguments
+    let entry = arguments
         .replicas
         .as_deref()
         .map(|list| parse_own_entry(list, &name))
@@ -64,19 +64,18 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         ));
     }
     let last = recovery.last();
-    let recovered = recovery.run(listed.as_ref()).await;
+    let recovered = recovery.run(entry.as_ref()).await;
     let recovered = recovered.map_err(|error| failure(&error))?;
     let view = View::of(&recovered, last.index.0);
     let format = arguments.output;
     Output { format }.result(&view, || view.show())
 }
 
-/// Parses `--replicas`, which must name only this replica.
 fn parse_own_entry(list: &str, name: &MemberName) -> Result<MemberConfig, Failure> {
-    let listed =
+    let entries =
         quorate_config::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
-    match <[MemberConfig; 1]>::try_from(listed) {
-        Ok([listed]) if listed.name == *name => Ok(listed),
+    match <[MemberConfig; 1]>::try_from(entries) {
+        Ok([entry]) if entry.name == *name => Ok(entry),
         _ => Err(Failure::Usage(format!(
             "--replicas: list {name} alone; the new cluster has one member, and others join it later"
         ))),
@@ -183,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn list_must_name_only_this_replica() {
+    fn replicas_flag_must_name_only_this_replica() {
         let name = MemberName::new("a").unwrap();
         let cases = [
             ("a=host", true),

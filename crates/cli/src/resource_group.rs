@@ -1,6 +1,6 @@
 //! `quorate resource-group`: manages groups of query nodes, each dedicated to some collection replicas.
 //!
-//! Nodes are moved by name, not by count.
+//! A transfer names the query node to move, whereas Milvus takes a number of nodes.
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
@@ -65,7 +65,7 @@ enum Command {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         collection: String,
         #[command(flatten)]
-        within: InDatabase,
+        in_database: InDatabase,
         /// Source resource group [default: the default group]
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         from: String,
@@ -79,14 +79,13 @@ enum Command {
 }
 
 json_view! {
-    /// A group, as JSON.
     struct Group from group: v1::ResourceGroup {
         name: String,
         replicas: u64,
         created_at_ms: u64,
     }
 
-    struct Described from response: v1::DescribeResourceGroupResponse {
+    struct GroupWithNodes from response: v1::DescribeResourceGroupResponse {
         #[serde(flatten)]
         group: Group = Group::of(&response.resource_group.clone().unwrap_or_default()),
         nodes: Vec<Node> = response.nodes.iter().map(Node::of).collect(),
@@ -101,7 +100,7 @@ impl Listed for Group {
     ];
 }
 
-impl Described {
+impl GroupWithNodes {
     fn show(&self) -> String {
         let head = pairs(&[
             ("name", self.group.name.clone()),
@@ -151,7 +150,7 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
         Command::Describe { name } => {
             let request = v1::DescribeResourceGroupRequest { name };
             let response = query.describe_resource_group(request).await?;
-            let described = Described::of(&response);
+            let described = GroupWithNodes::of(&response);
             output.result(&described, || described.show())
         }
         Command::TransferNode { node, to } => {
@@ -165,14 +164,14 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
         }
         Command::TransferReplica {
             collection,
-            within,
+            in_database,
             from,
             to,
             replicas,
         } => {
             let request = v1::TransferReplicaRequest {
                 request: None,
-                database: within.database,
+                database: in_database.database,
                 collection: collection.clone(),
                 source_resource_group: from,
                 target_resource_group: to.clone(),
@@ -208,7 +207,7 @@ mod tests {
             zone: "z".to_owned(),
         });
         let nodes = vec![node];
-        let described = Described { group, nodes };
+        let described = GroupWithNodes { group, nodes };
         assert_eq!(
             described.show(),
             "name      fast\nreplicas  2\ncreated   2026-11-21 07:03:42Z\n\n\

@@ -1,4 +1,5 @@
-//! `quorate role`: shows and transfers roles, the named elections in which `quorate run` campaigns.
+//! `quorate role`: shows and transfers roles. A role is a named election among external hosts, such as those
+//! that run `quorate run`. One candidate holds the role and is active; the others are standbys.
 
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 let views: Vec<View> = roles.list().await?.iter().map(View::of).collect();
                 return output.rows(&views);
             }
-            Command::Show { role } => existing(&roles, &role).await?,
+            Command::Show { role } => get_role(&roles, &role).await?,
             Command::Transfer { role, to, force } => {
                 let role = transfer(&roles, &role, to.as_deref(), force, timeout).await?;
                 warn_of_preemption(&role);
@@ -110,7 +111,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     connection.run(run).await
 }
 
-async fn existing(roles: &Roles, role: &str) -> Result<v1::RoleInfo, Failure> {
+async fn get_role(roles: &Roles, role: &str) -> Result<v1::RoleInfo, Failure> {
     roles.get(role).await?.ok_or_else(|| {
         Failure::Failed(format!(
             "the role {role:?} has no candidates; `quorate role list` shows the roles that do"
@@ -126,7 +127,7 @@ async fn transfer(
     timeout: Duration,
 ) -> Result<v1::RoleInfo, Failure> {
     let deadline = Instant::now() + timeout;
-    let before = existing(roles, role).await?;
+    let before = get_role(roles, role).await?;
     let mut current = if force {
         roles.revoke(role, to).await?
     } else {
@@ -134,7 +135,8 @@ async fn transfer(
     };
     loop {
         if let Some(holder) = current.holder.as_ref().filter(|holder| !holder.stop_requested) {
-            // The role goes to the next candidate in line if the successor does not take it.
+            // If the intended successor does not accept the role, another candidate gets it, so check who
+            // did.
             let is_same_holder = before.holder.is_some_and(|before| before.name == holder.name);
             let has_failed = match to {
                 Some(to) => holder.name != to,
@@ -159,11 +161,11 @@ async fn transfer(
             }));
         }
         sleep(POLL_INTERVAL).await;
-        current = existing(roles, role).await?;
+        current = get_role(roles, role).await?;
     }
 }
 
-/// Warns of each candidate that will undo a transfer.
+/// Warns of each higher-priority candidate that will preempt the new holder, undoing the transfer.
 fn warn_of_preemption(role: &v1::RoleInfo) {
     let Some(holder) = role.candidates.iter().find(|candidate| candidate.holds) else {
         return;

@@ -108,16 +108,15 @@ impl From<State> for v1::SegmentState {
     }
 }
 
-/// The JSON output of a flush.
 #[derive(Serialize)]
-struct Flushed {
+struct FlushResult {
+    /// The flush covers the segments with ids up to this one.
     until_segment_id: u64,
     flushed: bool,
 }
 
-/// The JSON output of a drop.
 #[derive(Serialize)]
-struct Dropped {
+struct DropResult {
     dropped: u32,
 }
 
@@ -215,7 +214,7 @@ async fn flush(
         sleep(POLL_INTERVAL).await;
         flushed = data.get_flush_state(state_request.clone()).await?.flushed;
     }
-    let view = Flushed {
+    let view = FlushResult {
         until_segment_id,
         flushed,
     };
@@ -282,7 +281,9 @@ async fn drop_segments(
         segment_ids,
     };
     let dropped = client.data().drop_segments(request).await?.dropped;
-    output.result(&Dropped { dropped }, || format!("segments dropped: {dropped}\n"))
+    output.result(&DropResult { dropped }, || {
+        format!("segments dropped: {dropped}\n")
+    })
 }
 
 #[cfg(test)]

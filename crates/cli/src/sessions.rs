@@ -51,9 +51,9 @@ impl From<Kind> for v1::WorkerKind {
 }
 
 json_view! {
-    /// A session, as JSON.
     pub(crate) struct View from session: v1::Session {
         session_id: u64,
+        /// The session's fencing token.
         epoch: u64,
         worker: Worker = Worker::of(&session.worker.clone().unwrap_or_default()),
         /// In a watch event, 0 if the session has since ended.

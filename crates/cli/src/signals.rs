@@ -1,4 +1,4 @@
-//! The signals that end a command.
+//! Handles the termination signals, so that a command can shut down cleanly.
 
 use std::future::poll_fn;
 use std::task::Poll;

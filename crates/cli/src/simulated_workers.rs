@@ -23,10 +23,9 @@ use crate::serve::raise_open_files_limit;
 use crate::signals::Signals;
 use line::Line;
 
-/// The capacity of the output queue. When it is full, lines about assignments are dropped.
-const LINES: usize = 16_384;
+/// When the output queue is full, lines about assignments are dropped.
+const QUEUED_LINES_MAX: usize = 16_384;
 const SPEED_MAX: f64 = 1e6;
-/// How many sessions are opened concurrently.
 const OPEN_CONCURRENCY: usize = 64;
 
 #[derive(Debug, clap::Args)]
@@ -110,14 +109,14 @@ fn fraction(text: &str) -> Result<f64, String> {
     number(text, 1.0).ok_or_else(|| "expected a number from 0 to 1".to_owned())
 }
 
-/// Runs until a signal, or until all workers were fenced.
+/// Runs until a signal, or until all workers have been fenced.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     raise_open_files_limit();
     let connections = arguments.connections.min(arguments.count) as usize;
     let mut clients: Vec<Client> = Vec::new();
     let output = arguments.connection.output();
-    let (lines, mut line_receiver) = mpsc::channel(LINES);
+    let (lines, mut line_receiver) = mpsc::channel(QUEUED_LINES_MAX);
     let shutdown = watch::Sender::new(false);
     let mut workers = JoinSet::new();
     let names = arguments.names();
@@ -251,7 +250,7 @@ async fn monitor(
             WorkerState::Closed => "closed",
         };
         // Sending fails only while the process exits.
-        let _ = lines.send(Line::of(&name, event).with_epoch(epoch)).await;
+        let _ = lines.send(Line::new(&name, event).with_epoch(epoch)).await;
         if state.is_over() {
             return;
         }
@@ -263,8 +262,8 @@ async fn monitor(
         }
     }
     let line = match worker.drain(drain_timeout).await {
-        Ok(remaining) => Line::of(&name, "ended").with_remaining(remaining),
-        Err(_) => Line::of(&name, "ended without draining"),
+        Ok(remaining) => Line::new(&name, "ended").with_remaining(remaining),
+        Err(_) => Line::new(&name, "ended without draining"),
     };
     let _ = lines.send(line).await;
 }

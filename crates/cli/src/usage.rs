@@ -1,4 +1,4 @@
-//! Shortens the parser's errors to one line of bounded length, like every other error.
+//! Shortens clap's errors to one line of bounded length, like every other error.
 
 use clap::error::ErrorKind;
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parsers_text_becomes_one_line() {
+    fn clap_error_is_joined_into_one_line() {
         let huge = format!(
             "error: invalid value '{}' for '--drain-ms <MS>'",
             "9".repeat(100_000)

@@ -19,8 +19,8 @@ use crate::exit::Failure;
 use crate::output::{self, Format};
 use lines::Formatter;
 
-/// The capacity of the output queue. When it is full, the watch stops reading from the replica.
-const QUEUE: usize = 16;
+/// When the output queue is full, the watch stops reading from the replica.
+const QUEUED_LINES_MAX: usize = 16;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -99,30 +99,29 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
-    // A watch has no deadline, so first fail if no leader can be reached.
+    // A watch has no deadline, so first fail if no replica can be reached.
     wait_for_any_replica(client).await?;
     let watch = client.watch(arguments.request(), arguments.on_compaction.into());
     let (lines, writer_thread) = writer();
-    let ended = tokio::select! {
-        ended = forward(arguments, watch, lines) => ended,
+    let result = tokio::select! {
+        result = forward(arguments, watch, lines) => result,
         // The writer may be blocked on a full pipe, so do not join it.
         interrupted = ctrl_c() => return Ok(interrupted?),
         () = pipe::reader_gone(io::stdout()) => return Err(Failure::ReaderGone),
     };
-    match ended {
+    match result {
         // All lines have been queued. Wait until they are written; a write error takes precedence.
-        Forwarded::WatchEnded(ended) => join(writer_thread)?.and(ended),
-        Forwarded::WriterGone => join(writer_thread)?,
+        StopReason::WatchEnded(result) => join(writer_thread)?.and(result),
+        StopReason::WriterGone => join(writer_thread)?,
     }
 }
 
-enum Forwarded {
+enum StopReason {
     WatchEnded(Result<(), Failure>),
     WriterGone,
 }
 
-/// Formats each item of the watch, and queues it for the writer.
-async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<String>) -> Forwarded {
+async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<String>) -> StopReason {
     let mut formatter = Formatter::new(
         arguments.connection.format() == Format::Json,
         arguments.with_state,
@@ -131,21 +130,21 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
     while let Some(item) = watch.next().await {
         let item = match item {
             Ok(item) => item,
-            Err(error) => return Forwarded::WatchEnded(Err(error.into())),
+            Err(error) => return StopReason::WatchEnded(Err(error.into())),
         };
-        let compacted = match &item {
+        let oldest_available = match &item {
             WatchItem::Compacted { floor: oldest } => Some(*oldest),
             _ => None,
         };
         let text = match formatter.format_item(&item) {
             Ok(text) => text,
-            Err(failure) => return Forwarded::WatchEnded(Err(failure)),
+            Err(failure) => return StopReason::WatchEnded(Err(failure)),
         };
         if !text.is_empty() && lines.send(text).await.is_err() {
-            return Forwarded::WriterGone;
+            return StopReason::WriterGone;
         }
-        if let Some(oldest_revision) = compacted {
-            return Forwarded::WatchEnded(Err(Failure::Failed(format!(
+        if let Some(oldest_revision) = oldest_available {
+            return StopReason::WatchEnded(Err(Failure::Failed(format!(
                 "changes before revision {oldest_revision} have been compacted; use --with-state or \
                  --on-compaction restart"
             ))));
@@ -154,12 +153,12 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
             break;
         }
     }
-    Forwarded::WatchEnded(Ok(()))
+    StopReason::WatchEnded(Ok(()))
 }
 
 /// Starts the output thread. Writing on its own thread keeps a full pipe from blocking Ctrl-C.
 fn writer() -> (mpsc::Sender<String>, thread::JoinHandle<Result<(), Failure>>) {
-    let (lines, mut queue) = mpsc::channel::<String>(QUEUE);
+    let (lines, mut queue) = mpsc::channel::<String>(QUEUED_LINES_MAX);
     let writer_thread = thread::spawn(move || {
         while let Some(text) = queue.blocking_recv() {
             output::write(&text)?;

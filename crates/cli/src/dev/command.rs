@@ -1,4 +1,4 @@
-//! Parses the user's commands: keys on the live screen, or lines on standard input.
+//! Parses the commands of `quorate dev`: keys on the live screen, or lines on standard input.
 
 use crossterm::event::{KeyCode, KeyModifiers};
 
@@ -22,9 +22,7 @@ pub(super) enum Command {
     Select(usize),
     /// Move the selection by this many rows.
     MoveSelection(isize),
-    /// Print a status report.
     Status,
-    /// List the commands.
     Help,
     Quit,
 }
@@ -33,7 +31,6 @@ pub(super) enum Command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
     Leader,
-    /// The replica that is selected on the screen.
     Selected,
     Named(String),
 }
@@ -65,7 +62,6 @@ pub(super) fn parse_line(text: &str) -> Result<Option<Command>, String> {
     }
 }
 
-/// Returns the command that a key is bound to, if any.
 pub(super) fn parse_key(code: KeyCode, modifiers: KeyModifiers) -> Option<Command> {
     if modifiers.contains(KeyModifiers::CONTROL) {
         return (code == KeyCode::Char('c')).then_some(Command::Quit);

@@ -8,11 +8,9 @@ pub(super) enum Event {
     /// The observed state of a replica's process.
     Process {
         replica: usize,
-        /// The process id, if the process exists.
         pid: Option<u32>,
         run_state: RunState,
     },
-    /// The result of a status request.
     Status {
         replica: usize,
         response: Result<Box<v1::StatusResponse>, String>,
@@ -21,35 +19,29 @@ pub(super) enum Event {
     Leader(Option<LeaderTerm>),
     WriteSent,
     WriteAcknowledged,
-    /// A write failed with this error.
+    /// Contains the error message, as does `ReadFailed`.
     WriteFailed(String),
     ReadCompleted,
-    /// A read failed with this error.
     ReadFailed(String),
-    /// A worker's session changed state.
     Worker {
         number: usize,
         session: Session,
     },
-    /// A worker's assignments changed.
     Assignments {
         number: usize,
         held: AssignmentCounts,
     },
-    /// The user acted on a replica.
     Action {
         replica: usize,
         action: Action,
     },
-    /// A message for the user.
     Message(Tone, String),
-    /// The command entered another stage.
+    /// `quorate dev` entered another stage of its life cycle.
     Stage(Stage),
-    /// Time has passed.
+    /// Only advances the clock.
     Tick,
 }
 
-/// The state of a replica's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RunState {
     NotStarted,
@@ -60,7 +52,6 @@ pub(super) enum RunState {
     Exited(String),
 }
 
-/// A leader and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LeaderTerm {
     /// The leader's node id.
@@ -68,10 +59,8 @@ pub(super) struct LeaderTerm {
     pub(super) term: u64,
 }
 
-/// The state of a worker's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Session {
-    /// The session is being opened.
     Connecting,
     /// The cluster has confirmed the session.
     Ready {
@@ -80,7 +69,7 @@ pub(super) enum Session {
     },
     /// The cluster is not confirming the session at present, so it may expire.
     Jeopardy,
-    /// The session has ended.
+    /// The session has ended, so the cluster rejects its requests.
     Fenced,
 }
 
@@ -110,13 +99,11 @@ pub(super) enum Action {
     Resume,
     /// SIGTERM.
     Terminate,
-    /// Start the process again.
     Start,
     /// Transfer leadership to another replica.
     Transfer,
 }
 
-/// The stage of the `quorate dev` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Holds a description of the current startup step.
@@ -129,13 +116,9 @@ pub(super) enum Stage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tone {
     Plain,
-    /// Minor detail.
     Dim,
-    /// A heading.
     Bold,
-    /// Success.
     Good,
     Warn,
-    /// An error.
     Bad,
 }

@@ -1,4 +1,4 @@
-//! Times and events for tests.
+//! Constructors of times and events for the tests of `quorate dev`.
 
 use quorate_client::v1;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// A duration in the unit that fits it: `1.2 ms`, `340 ms`, `2.5 s`, `3:20`.
+/// Formats a duration in a unit that suits its size: `1.2 ms`, `340 ms`, `2.5 s`, `3:20`.
 pub(super) fn short(duration: Duration) -> String {
     let ms = duration.as_secs_f64() * 1e3;
     if ms < 99.95 {
@@ -16,7 +16,7 @@ pub(super) fn short(duration: Duration) -> String {
     }
 }
 
-/// Minutes and seconds, with hours when there are any.
+/// Formats a duration as `M:SS`, or as `H:MM:SS` from one hour on.
 pub(super) fn clock(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
@@ -27,7 +27,7 @@ pub(super) fn clock(duration: Duration) -> String {
     }
 }
 
-/// A count with a comma between thousands.
+/// Formats a number with commas as thousands separators.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_take_the_unit_that_fits() {
+    fn duration_unit_depends_on_its_size() {
         let cases = [
             (0, "0.0 ms"),
             (1_249, "1.2 ms"),
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_grouped() {
+    fn counts_have_thousands_separators() {
         for (number, want) in [
             (0, "0"),
             (999, "999"),

@@ -15,23 +15,19 @@ use tokio::sync::mpsc;
 
 use super::command::{self, Command};
 
-/// The capacity of the input queue.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 /// How often the thread checks whether it should exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LINE_BYTES_MAX: usize = 1_024;
 
-/// One input from the user.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum UserInput {
     Command(Command),
     /// A line that is not a command. Holds the error message.
     Invalid(String),
-    /// The terminal was resized.
     Resized,
 }
 
-/// The input thread and its queue.
 #[derive(Debug)]
 pub(super) struct Input {
     receiver: mpsc::Receiver<UserInput>,
@@ -40,7 +36,6 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Reads keys from the terminal.
     pub(super) fn keys() -> Self {
         Self::new(read_keys)
     }
@@ -51,7 +46,7 @@ impl Input {
     }
 
     fn new(read: impl FnOnce(&mpsc::Sender<UserInput>, &AtomicBool) + Send + 'static) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let should_stop = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&should_stop);
         let thread = std::thread::spawn(move || read(&sender, &flag));
@@ -62,7 +57,7 @@ impl Input {
         }
     }
 
-    /// Waits for the next input, forever once the input has ended. Cancel-safe.
+    /// Waits for the next input. Never returns after end of file. Cancel-safe.
     pub(super) async fn next(&mut self) -> UserInput {
         match self.receiver.recv().await {
             Some(input) => input,
@@ -144,7 +139,6 @@ fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
     }
 }
 
-/// Splits a byte stream into lines.
 #[derive(Debug, Default)]
 struct Lines {
     partial: Vec<u8>,
@@ -164,7 +158,7 @@ impl Lines {
         complete
     }
 
-    /// Returns the last line, which has no newline.
+    /// At end of file, returns the last line even though no newline ends it.
     fn finish(&mut self) -> Vec<String> {
         self.feed(b"\n")
     }
@@ -175,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_become_lines() {
+    fn byte_stream_is_split_into_lines() {
         let mut unterminated = Lines::default();
         assert!(unterminated.feed(b"quit").is_empty());
         assert_eq!(unterminated.finish(), ["quit"]);

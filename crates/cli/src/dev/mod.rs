@@ -32,7 +32,6 @@ use crate::exit::Failure;
 /// Two runtime threads, so that the load does not delay the display.
 const THREADS: usize = 2;
 
-/// Runs until the user quits.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(THREADS)

@@ -9,29 +9,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-/// The capacity of the queue for plain lines.
-const QUEUE: usize = 1_024;
-/// The capacity of the queue for the live screen: one frame waits while another is written.
-const FRAMES: usize = 1;
+const QUEUED_LINES_MAX: usize = 1_024;
+/// On the live screen, one frame waits while another is written.
+const QUEUED_FRAMES_MAX: usize = 1;
 /// How long to wait at exit for a blocked output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The output thread and its queue.
 #[derive(Debug)]
 pub(super) struct Output {
     sender: SyncSender<Vec<u8>>,
     done: Receiver<()>,
     closed: Arc<AtomicBool>,
-    lost: u64,
+    lost_lines: u64,
 }
 
 impl Output {
     pub(super) fn lines() -> Self {
-        Self::new(QUEUE)
+        Self::new(QUEUED_LINES_MAX)
     }
 
     pub(super) fn frames() -> Self {
-        Self::new(FRAMES)
+        Self::new(QUEUED_FRAMES_MAX)
     }
 
     fn new(queue: usize) -> Self {
@@ -48,14 +46,14 @@ impl Output {
                     break;
                 }
             }
-            // The owner may have stopped waiting.
+            // Sending fails if `Output::finish` has already timed out.
             let _ = finished.send(());
         });
         Self {
             sender,
             done,
             closed,
-            lost: 0,
+            lost_lines: 0,
         }
     }
 
@@ -65,13 +63,13 @@ impl Output {
     }
 
     pub(super) fn text(&mut self, line: &str) {
-        let line = match self.lost {
+        let line = match self.lost_lines {
             0 => format!("{line}\n"),
             lost => format!("({lost} lines were dropped because the output was not being read)\n{line}\n"),
         };
         match self.sender.try_send(line.into_bytes()) {
-            Ok(()) => self.lost = 0,
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => self.lost += 1,
+            Ok(()) => self.lost_lines = 0,
+            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => self.lost_lines += 1,
         }
     }
 

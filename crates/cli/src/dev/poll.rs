@@ -13,8 +13,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::event::{Event, LeaderTerm};
 use super::monotonic_time::MonotonicTime;
 
-/// The interval between status requests to one replica.
-const INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The event queue. It is bounded, and senders wait when it is full.
@@ -44,7 +43,7 @@ pub(super) fn start(
 }
 
 async fn poll_status(client: Client, replica: usize, node: NodeId, events: Events) {
-    let mut ticker = interval(INTERVAL);
+    let mut ticker = interval(POLL_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticker.tick().await;

@@ -12,7 +12,6 @@ use super::event::{Action, Event, RunState, Tone};
 use super::monotonic_time::MonotonicTime;
 use super::state::State;
 
-/// Signals and restarts the replicas' processes.
 #[derive(Debug, Default)]
 pub(super) struct ProcessControl {
     /// Replicas that were killed or stopped, and have not exited yet.
@@ -22,7 +21,6 @@ pub(super) struct ProcessControl {
 }
 
 impl ProcessControl {
-    /// Applies `action` to the replica at `index`.
     pub(super) fn act(&mut self, cluster: &Cluster, state: &mut State, action: Action, index: usize) {
         let Some(process) = cluster.processes().get(index) else {
             return;

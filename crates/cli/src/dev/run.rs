@@ -38,12 +38,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How often the processes are checked and the screen is redrawn.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The capacity of the event queue. Senders wait when it is full.
-const EVENTS: usize = 1_024;
-/// The most events that are applied in one batch.
-const BATCH: usize = 256;
+const QUEUED_EVENTS_MAX: usize = 1_024;
+const BATCH_EVENTS_MAX: usize = 256;
 
-/// Runs the command from setup to cleanup.
 pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     // Handle signals before creating anything that needs cleanup.
     let mut signals = Signals::new()?;
@@ -76,7 +73,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     result.and(removed)
 }
 
-/// The client port of the first replica; `None` for a random one.
+/// Chooses the first replica's client port. `None` means a random port.
 fn client_port(requested: Option<u16>, default: u16) -> Result<Option<u16>, Failure> {
     let probe = |port| TcpListener::bind(("127.0.0.1", port)).map(|_| port);
     match requested {
@@ -90,7 +87,6 @@ fn client_port(requested: Option<u16>, default: u16) -> Result<Option<u16>, Fail
     }
 }
 
-/// Starts the replicas, runs until the user quits, and stops them.
 async fn run_cluster(
     arguments: &Arguments,
     port: Option<u16>,
@@ -100,7 +96,7 @@ async fn run_cluster(
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let replicas = arguments.replicas;
-    let what = if replicas == 1 {
+    let replica_count = if replicas == 1 {
         "1 replica".to_owned()
     } else {
         format!("{replicas} replicas")
@@ -108,7 +104,7 @@ async fn run_cluster(
     set_stage(
         ui,
         state,
-        Stage::Starting(format!("starting {what} in {}", dir.path().display())),
+        Stage::Starting(format!("starting {replica_count} in {}", dir.path().display())),
     );
     let program = std::env::current_exe()
         .map_err(|error| Failure::Failed(format!("cannot find this program's executable: {error}")))?;
@@ -139,7 +135,7 @@ async fn stop(cluster: Cluster, is_data_discarded: bool, signals: &mut Signals) 
     let graceful = cluster.stop(STOP_TIMEOUT);
     tokio::select! {
         () = graceful => {}
-        // A second signal: dropping the cluster kills what still runs.
+        // On a second signal, stop waiting. Dropping the cluster kills the remaining processes.
         _ = signals.next() => {}
     }
 }
@@ -174,7 +170,7 @@ impl<'a> Runner<'a> {
         ui: &'a mut Ui,
         state: &'a mut State,
     ) -> Result<Self, LocalError> {
-        let (events, event_receiver) = mpsc::channel(EVENTS);
+        let (events, event_receiver) = mpsc::channel(QUEUED_EVENTS_MAX);
         Ok(Self {
             client: cluster.client()?,
             // The load has its own client, as an application would.
@@ -268,7 +264,7 @@ impl<'a> Runner<'a> {
                     }
                     ui::refresh(self.ui, self.state);
                 }
-                received = self.event_receiver.recv_many(&mut batch, BATCH) => {
+                received = self.event_receiver.recv_many(&mut batch, BATCH_EVENTS_MAX) => {
                     debug_assert!(received > 0, "this task keeps a sender");
                     for (at, event) in batch.drain(..) {
                         self.state.apply(at, event);
@@ -292,8 +288,8 @@ impl<'a> Runner<'a> {
     }
 
     /// Starts the workers and the load, once the cluster is ready and has its catalog.
-    fn start_load(&mut self, catalog: String) {
-        self.add_message(Tone::Dim, catalog);
+    fn start_load(&mut self, catalog_summary: String) {
+        self.add_message(Tone::Dim, catalog_summary);
         for number in 0..self.worker_count {
             let control = self.control.subscribe();
             self.workers.spawn(workers::run(
@@ -377,7 +373,7 @@ impl<'a> Runner<'a> {
         let leader = self.state.index_of(&Target::Leader);
         let to = match target.map(|target| (self.state.index_of(&target), target)) {
             None => None,
-            // The key was pressed with the leader selected, so any other replica will do.
+            // The transfer key was pressed on the leader itself, so let the cluster choose the target.
             Some((index, Target::Selected)) if index == leader => None,
             Some((Ok(index), _)) => self.cluster.processes().get(index),
             Some((Err(why), _)) => return self.add_message(Tone::Bad, why),
@@ -416,7 +412,7 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Waits until the cluster is ready, and creates the demo catalog.
+/// Waits until the cluster is ready, creates the demo catalog, and returns a summary of it.
 async fn prepare(cluster: &Cluster, client: Client, events: Events) -> Result<String, Failure> {
     cluster
         .ready(START_TIMEOUT)

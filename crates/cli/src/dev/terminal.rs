@@ -1,6 +1,6 @@
 //! Puts the terminal in raw mode for the live screen, and encodes frames.
 //!
-//! The terminal is restored when the guard is dropped, and on a panic in any thread, before its message is
+//! The terminal is restored when [`RawMode`] is dropped, and on a panic in any thread, before its message is
 //! printed.
 
 use std::io::{self, IsTerminal, Write};
@@ -20,8 +20,7 @@ use super::screen::Line;
 /// Used if the terminal does not report its size.
 const SIZE_DEFAULT: (u16, u16) = (80, 24);
 
-/// Whether the terminal is in raw mode.
-static RAW: AtomicBool = AtomicBool::new(false);
+static IS_RAW_MODE: AtomicBool = AtomicBool::new(false);
 
 /// Whether both standard input and standard output are terminals.
 pub(super) fn is_attached() -> bool {
@@ -38,10 +37,9 @@ pub(super) fn size() -> (usize, usize) {
 pub(super) struct RawMode(());
 
 impl RawMode {
-    /// Makes the terminal raw and shows an empty screen.
     pub(super) fn enter() -> io::Result<Self> {
         enable_raw_mode()?;
-        RAW.store(true, Ordering::Release);
+        IS_RAW_MODE.store(true, Ordering::Release);
         let raw = Self(());
         let default = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
@@ -60,7 +58,7 @@ impl Drop for RawMode {
 }
 
 fn restore() {
-    if RAW.swap(false, Ordering::AcqRel) {
+    if IS_RAW_MODE.swap(false, Ordering::AcqRel) {
         // Ignore errors: the terminal may be gone.
         let _ = execute!(
             io::stdout(),
@@ -89,8 +87,8 @@ pub(super) fn uses_colours() -> bool {
 fn draw(bytes: &mut Vec<u8>, lines: &[Line], colours: bool) -> io::Result<()> {
     queue!(bytes, BeginSynchronizedUpdate)?;
     for (row, line) in (0..).zip(lines) {
-        // Clear before printing. After a full row the cursor is still on its last character, which would be
-        // erased.
+        // Clear the row before printing. After a full-width row the cursor stays on the last character, so
+        // clearing afterwards would erase that character.
         queue!(bytes, MoveTo(0, row), Clear(ClearType::UntilNewLine))?;
         for (tone, text) in &line.pieces {
             if let Some(attribute) = attribute(*tone) {
@@ -129,20 +127,20 @@ mod tests {
 
     #[test]
     fn nothing_is_cleared_after_the_text() {
-        let lines = [Line::of(Tone::Plain, "x".repeat(80))];
-        let frame = String::from_utf8(frame(&lines, true)).expect("text");
+        let lines = [Line::new(Tone::Plain, "x".repeat(80))];
+        let frame = String::from_utf8(frame(&lines, true)).expect("UTF-8");
         // The escape sequences that clear a line and the screen end in K and J.
-        let (_, after) = frame.rsplit_once('x').expect("the text");
+        let (_, after) = frame.rsplit_once('x').expect("the frame contains the line");
         assert!(!after.contains('K') && !after.contains('J'), "{after:?}");
     }
 
     #[test]
-    fn a_frame_holds_the_text_and_colours_only_on_request() {
+    fn frame_has_colour_codes_only_if_colours_are_enabled() {
         let lines = [Line {
             pieces: vec![(Tone::Good, "leader a".to_owned())],
         }];
-        let with = String::from_utf8(frame(&lines, true)).expect("text");
-        let without = String::from_utf8(frame(&lines, false)).expect("text");
+        let with = String::from_utf8(frame(&lines, true)).expect("UTF-8");
+        let without = String::from_utf8(frame(&lines, false)).expect("UTF-8");
         assert!(with.contains("leader a") && without.contains("leader a"));
         assert!(
             with.contains("\u{1b}[38;5;10m") && !without.contains("\u{1b}[38;5;"),

@@ -10,10 +10,8 @@ use super::screen::{self, Line};
 use super::state::State;
 use super::terminal::{self, RawMode};
 
-/// The width of a report in line mode.
-const REPORT_WIDTH: usize = 120;
+const LINE_MODE_WIDTH: usize = 120;
 
-/// Reads the user's commands and displays the state.
 #[derive(Debug)]
 pub(super) struct Ui {
     input: Input,
@@ -48,7 +46,6 @@ impl Ui {
         self.input.next().await
     }
 
-    /// Whether standard output has been closed.
     pub(super) fn is_closed(&self) -> bool {
         self.output.is_closed()
     }
@@ -58,7 +55,8 @@ impl Ui {
         let messages = state.take_unprinted();
         if self.raw.is_none() {
             for message in &messages {
-                self.output.text(&screen::message_line(state, message).plain());
+                self.output
+                    .text(&screen::message_line(state, message).plain_text());
             }
         }
     }
@@ -77,8 +75,8 @@ impl Ui {
     /// Prints a status report in line mode. The live screen shows one already.
     pub(super) fn report(&mut self, state: &State) {
         if self.raw.is_none() {
-            for line in screen::report(state, REPORT_WIDTH) {
-                self.output.text(&line.plain());
+            for line in screen::report(state, LINE_MODE_WIDTH) {
+                self.output.text(&line.plain_text());
             }
         }
     }
@@ -98,7 +96,7 @@ impl Ui {
             output = Output::lines();
         }
         for line in last_lines {
-            output.text(&Line::of(Tone::Plain, line).plain());
+            output.text(&Line::new(Tone::Plain, line).plain_text());
         }
         output.finish();
     }

@@ -1,4 +1,4 @@
-//! The JSON and table forms of indexes. Within a major version, JSON fields are only added.
+//! The JSON and table forms of indexes. JSON fields are never removed within a major version.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,6 @@ json_view! {
         created_at_ms: u64,
     }
 
-    /// The build progress of an index.
     pub(super) struct Progress from progress: v1::IndexProgress {
         #[serde(flatten)]
         index: Index = Index::of(&progress.index.clone().unwrap_or_default()),

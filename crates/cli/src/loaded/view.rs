@@ -22,6 +22,7 @@ json_view! {
         collection_id: u64,
         name: String,
         replicas: u32,
+        /// Only some of the partitions are loaded.
         partly: bool,
         since_ms: u64,
         #[serde(flatten)]
@@ -35,7 +36,6 @@ json_view! {
         progress: Progress = Progress::of(&partition.progress.unwrap_or_default()),
     }
 
-    /// A query node.
     pub(crate) struct Node from node: v1::QueryNode {
         worker_id: u64,
         name: String,
@@ -62,7 +62,7 @@ json_view! {
         failure: String,
     }
 
-    /// A query node's report that it leads a shard, as a watch prints it.
+    /// A query node's report that it leads a shard, as `quorate watch` prints it.
     pub(crate) struct Leadership from leadership: v1::ShardLeadership {
         collection_id: u64,
         replica_id: u64,
@@ -72,7 +72,7 @@ json_view! {
         leaving: bool,
     }
 
-    /// The loaded part of a collection, as a watch prints it.
+    /// The partitions and replicas in which a collection is loaded, as `quorate watch` prints it.
     pub(crate) struct Load from load: v1::Load {
         collection_id: u64,
         /// If true, all partitions except `partition_ids` are loaded, including future ones.
@@ -165,13 +165,13 @@ impl Listed for Replica {
 impl Leader {
     /// One row for each of the shard's leaders, or a single empty row if it has none.
     pub(crate) fn of(shard: &v1::ShardLeaders) -> Vec<Self> {
-        let none = Self {
+        let leaderless = Self {
             channel: shard.channel.clone(),
             replica_id: None,
             node: None,
         };
         if shard.leaders.is_empty() {
-            return vec![none];
+            return vec![leaderless];
         }
         let leader = |leader: &v1::ShardLeader| Self {
             channel: shard.channel.clone(),

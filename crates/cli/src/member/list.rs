@@ -10,7 +10,6 @@ use crate::output::table::{Column, left, right};
 /// A learner at most this many entries behind counts as caught up. The leader makes the final check.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// All members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberList(Vec<Member>);
 
@@ -59,7 +58,7 @@ impl Listed for Member {
 }
 
 impl MemberList {
-    /// Reads the status of the replica `leader`.
+    /// Builds the list from the status response of the leader, whose node id is `leader`.
     pub(super) fn of(leader: u64, status: &v1::StatusResponse) -> Self {
         let members = status
             .topology
@@ -122,7 +121,7 @@ impl MemberList {
             .collect()
     }
 
-    /// The node id of the member `text`.
+    /// Resolves a name or node id to the node id of exactly one member.
     pub(super) fn node(&self, text: &str) -> Result<u64, Failure> {
         match self.find(text)[..] {
             [member] => Ok(member.node_id),
@@ -141,7 +140,6 @@ impl MemberList {
         }
     }
 
-    /// The node ids of the named members.
     pub(super) fn nodes(&self, names: &[String]) -> Result<Vec<u64>, Failure> {
         names.iter().map(|name| self.node(name)).collect()
     }

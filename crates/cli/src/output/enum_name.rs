@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_and_unknown_numbers() {
+    fn known_values_are_named_and_unknown_values_show_their_number() {
         let cases = [
             (role(v1::Role::Leader.into()), "leader"),
             (change_reason(v1::LeaderChangeReason::Transfer.into()), "transfer"),

@@ -4,25 +4,23 @@ use comfy_table::{CellAlignment, ColumnConstraint, Width, presets};
 
 use super::text::{cut, plain};
 
-/// Spaces between two columns.
-const GAP: u16 = 2;
+const COLUMN_GAP: u16 = 2;
 /// Longer cells are cut, because the renderer counts widths in 16 bits.
 const CELL_CHARS_MAX: usize = 16_000;
 
-/// A column's heading and alignment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Column {
     title: &'static str,
     alignment: CellAlignment,
 }
 
-/// A column of text.
+/// A left-aligned column, for text.
 pub(crate) const fn left(title: &'static str) -> Column {
     let alignment = CellAlignment::Left;
     Column { title, alignment }
 }
 
-/// A column of numbers.
+/// A right-aligned column, for numbers.
 pub(crate) const fn right(title: &'static str) -> Column {
     let alignment = CellAlignment::Right;
     Column { title, alignment }
@@ -69,8 +67,8 @@ impl Table {
             .widths
             .get_or_insert_with(|| table.column_max_content_widths());
         for ((rendered, column), width) in table.column_iter_mut().zip(&self.columns).zip(widths) {
-            rendered.set_padding((0, GAP));
-            rendered.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(*width + GAP)));
+            rendered.set_padding((0, COLUMN_GAP));
+            rendered.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(*width + COLUMN_GAP)));
             rendered.set_cell_alignment(column.alignment);
         }
         table
@@ -82,7 +80,7 @@ impl Table {
 
 /// One name and value per line, with the values aligned.
 pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
-    let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + usize::from(GAP);
+    let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + usize::from(COLUMN_GAP);
     let line = |(name, value): &(&str, String)| format!("{name:<width$}{}", plain(value));
     pairs
         .iter()
@@ -90,7 +88,7 @@ pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
         .collect()
 }
 
-/// The cell of an optional value.
+/// Formats the value, or `-` for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

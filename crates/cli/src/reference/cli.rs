@@ -77,7 +77,8 @@ fn section(command: &Command, parent: &str, page: &mut String) {
     }
 }
 
-/// A flag that follows the connection flags in its struct inherits their heading.
+/// Whether `flag` has the help heading of the connection flags without being one of them. clap gives that
+/// heading to every flag that is declared after the flattened `Connection`.
 fn only_inherits_heading(flag: &Arg) -> bool {
     let connection = <connect::Connection as clap::Args>::augment_args(Command::new(""));
     flag.get_help_heading() == Some(connect::HEADING)

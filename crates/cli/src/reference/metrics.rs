@@ -54,11 +54,13 @@ async fn complete_table(replicas: &[Coordinator]) -> String {
         replica.ready().await.unwrap();
     }
     let client = Client::builder([&replicas[0].listed().client_address]).deadline(TIMEOUT);
+    // Campaign in a role election, so that the `quorate_role_*` metrics have samples.
     let campaign = client.connect().unwrap().roles().campaign("role", "holder");
     let _candidate = Box::pin(campaign.start()).await.unwrap();
     loop {
         for replica in replicas {
             let address = &replica.listed().client_address;
+            // Make one call, so that the per-method gRPC metrics have samples.
             request(address, "POST /v3/maintenance/status").await;
             let table = table(&request(address, "GET /metrics").await);
             if let Some(table) = table.filter(|table| table.contains("quorate_role_token")) {

@@ -42,7 +42,7 @@ fn header(titles: &[&str]) -> String {
     row(titles) + &row(&vec!["---"; titles.len()])
 }
 
-/// Words as inline code, separated by commas.
+/// Formats each word as Markdown inline code, and joins them with commas.
 fn code(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
     let words = words.into_iter().map(|word| format!("`{word}`"));
     words.collect::<Vec<_>>().join(", ")

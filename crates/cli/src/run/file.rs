@@ -1,4 +1,6 @@
-//! The file of `--config`. Each table `[roles.NAME]` is turned into flags and parsed like a command line.
+//! Parses the TOML file of `quorate run --config`, which lists the roles to supervise. A role is a service
+//! with one elected active host. Each table `[roles.NAME]` is turned into flags and parsed like a command
+//! line.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +25,7 @@ struct RoleTable {
     checks: CheckFlags,
 }
 
-/// A check with settings of its own: `[[roles.NAME.check]]` or `[[roles.NAME.host_check]]`.
+/// A health check with its own interval and timeout: `[[roles.NAME.check]]` or `[[roles.NAME.host_check]]`.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, group = flags::checks_group().required(true))]
 struct CheckTable {
@@ -31,7 +33,7 @@ struct CheckTable {
     flags: CheckFlags,
 }
 
-/// `name` overrides the candidate's name in every role.
+/// Reads one `Settings` per role. `name` overrides the name under which this host stands for election.
 pub(super) fn load(path: &Path, name: Option<&str>) -> Result<Vec<Settings>, String> {
     let text = fs::read_to_string(path).map_err(|error| error.to_string());
     let roles = text.and_then(|text| parse(&text, name));
@@ -50,7 +52,7 @@ pub(super) fn parse(text: &str, name: Option<&str>) -> Result<Vec<Settings>, Str
             "unknown key {key:?}; every setting belongs in a table [roles.NAME]"
         ));
     }
-    // A file that was emptied by mistake must not stop every role.
+    // Reject a file without roles: if it was emptied by mistake, reloading it would stop all running roles.
     let tables = match roles {
         Some(Value::Table(tables)) if !tables.is_empty() => tables,
         _ => return Err("expected at least one table [roles.NAME]".to_owned()),
@@ -101,7 +103,7 @@ fn parse_role(role: &str, table: Value, name: Option<&str>) -> Result<Settings, 
         arguments.push("--".to_owned());
         arguments.append(&mut program);
     }
-    let parsed = RoleTable::try_parse_from(arguments).map_err(describe)?;
+    let parsed = RoleTable::try_parse_from(arguments).map_err(clap_error_message)?;
     checks.push(parsed.checks);
     let name = name.map(str::to_owned).or(parsed.name);
     parsed.flags.into_settings(role.to_owned(), name, checks)
@@ -117,7 +119,9 @@ fn parse_check(kind: &str, table: Table) -> Result<CheckFlags, String> {
         };
         arguments.push(format!("--{flag}={}", scalar(&key, value)?));
     }
-    Ok(CheckTable::try_parse_from(arguments).map_err(describe)?.flags)
+    Ok(CheckTable::try_parse_from(arguments)
+        .map_err(clap_error_message)?
+        .flags)
 }
 
 fn scalar(key: &str, value: Value) -> Result<String, String> {
@@ -128,7 +132,7 @@ fn scalar(key: &str, value: Value) -> Result<String, String> {
     }
 }
 
-fn describe(error: clap::Error) -> String {
+fn clap_error_message(error: clap::Error) -> String {
     match (error.kind(), error.get(ContextKind::InvalidArg)) {
         (ErrorKind::UnknownArgument, Some(flag)) => {
             let key = flag.to_string().trim_start_matches('-').replace('-', "_");

@@ -1,4 +1,5 @@
-//! The settings of one role. The command line and the configuration file both go through these definitions.
+//! The flags of `quorate run` for one role: a service with one elected active host, the holder. The
+//! configuration file is parsed with the same definitions.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -12,12 +13,12 @@ use quorate_supervisor::{Check, Service, Settings, Vip};
 const DAY: Duration = Duration::from_secs(86_400);
 const STOP_MARGIN_MIN: Duration = Duration::from_millis(100);
 
-/// A role needs at least one flag of this group.
+/// The flags that define what the holder runs or serves. At least one is required.
 pub(super) fn service_group() -> ArgGroup {
     ArgGroup::new("service").required(true).multiple(true)
 }
 
-/// The flags that tune checks require at least one flag of this group.
+/// `--check` and `--host-check`. Flags such as `--check-interval` require one of them.
 pub(super) fn checks_group() -> ArgGroup {
     ArgGroup::new("checks").multiple(true)
 }
@@ -162,6 +163,7 @@ fn ttl(text: &str) -> Result<Duration, String> {
 
 impl CheckFlags {
     fn into_checks(self, starts_service: bool) -> Result<Vec<Check>, String> {
+        // If the role starts no service, `--check` also runs on standbys, as a host check.
         let service_checks = self.check.into_iter().map(|command| (command, !starts_service));
         let host_checks = self.host_check.into_iter().map(|command| (command, true));
         let checks = service_checks
@@ -197,7 +199,7 @@ impl RoleFlags {
             checks.extend(flags.into_checks(starts_service)?);
         }
         let stop_margin = self.stop_margin.unwrap_or(self.ttl / 5);
-        // The rest of the TTL is for renewals.
+        // The margin is time reserved for stopping, so at least a third of the TTL must remain for renewals.
         if !(STOP_MARGIN_MIN..=self.ttl * 2 / 3).contains(&stop_margin) {
             return Err(format!(
                 "--stop-margin must be between {STOP_MARGIN_MIN:?} and two thirds of --ttl"

@@ -34,7 +34,7 @@ impl Log {
             dropped: Arc::clone(&dropped),
         };
         let write_lines = move || {
-            // A failed write has nowhere to be reported.
+            // Ignore write errors, because standard error is the only place to report them.
             for message in messages {
                 match message {
                     Message::Line(line) => drop(io::stderr().write_all(&line)),
@@ -74,7 +74,7 @@ impl Log {
     }
 }
 
-/// The subscriber writes each line in one call.
+/// The tracing subscriber passes one whole line per `write` call, so each call queues one line.
 impl Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.send(line.to_vec());

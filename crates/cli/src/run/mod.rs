@@ -1,4 +1,5 @@
-//! `quorate run`: runs a program, hooks and a virtual IP address on the one candidate that holds a role.
+//! `quorate run`: several hosts (candidates) compete in a named election (a role). Only the winner runs the
+//! program and its hooks, and holds the virtual IP address.
 
 mod file;
 mod flags;
@@ -73,11 +74,11 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     if let Some(path) = &arguments.from_keepalived {
         return keepalived::print(path);
     }
-    // Use one thread, so that the role's lease is no longer renewed if the supervisor blocks.
+    // Use one thread, so that a hung supervisor also stops renewing its lease, and loses the role.
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
     let log = Log::start()?;
-    let ended = runtime.block_on(async {
+    let result = runtime.block_on(async {
         match supervisor(arguments).map_err(Failure::Usage)?.await {
             Ok(code) => Ok(code),
             Err(Error::Setup(message)) => Err(Failure::Usage(message)),
@@ -86,7 +87,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         }
     });
     // Send the error through the log, because writing to standard error directly could block forever.
-    let code = ended.unwrap_or_else(|failure| {
+    let code = result.unwrap_or_else(|failure| {
         log.send(format!("quorate: {}\n", plain(&failure.to_string())).into_bytes());
         failure.code()
     });

@@ -1,4 +1,4 @@
-//! The JSON and table forms of segments. Within a major version, JSON fields are only added.
+//! The JSON and table forms of segments. JSON fields are never removed within a major version.
 
 use quorate_client::v1;
 
@@ -19,6 +19,7 @@ json_view! {
         deleted_rows: u64,
         version: u32,
         created_at_ms: u64,
+        /// When the segment entered its current state.
         since_ms: u64,
         rows_max: u64,
         rows_assigned: u64,

@@ -1,4 +1,4 @@
-//! A flag for each setting of a replica.
+//! Generates the clap flags of `quorate serve` from the table of replica settings.
 
 use std::ffi::OsString;
 

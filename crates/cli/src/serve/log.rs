@@ -28,8 +28,8 @@ pub(crate) fn start(filter: &str, json: bool) -> Result<(), Failure> {
     started.map_err(|error| Failure::Failed(format!("cannot start logging: {error}")))
 }
 
-/// Wraps the JSON format, which writes every `%field` as a string, so that terms, indexes and ids are
-/// numbers.
+/// Wraps tracing's JSON format, which writes every `%field` as a string, and removes the quotes from integers
+/// such as terms, indexes and ids.
 struct NumericFields<F>(F);
 
 impl<S, N, F> FormatEvent<S, N> for NumericFields<F>
@@ -46,7 +46,7 @@ where
     ) -> fmt::Result {
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // A field that was recorded as a string is formatted in quotes here, so it stays a string.
+        // `Debug` quotes a field that was recorded as a string, so it does not parse as a number below.
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             let (name, value) = (field.name(), format!("{value:?}"));
             let is_number = value

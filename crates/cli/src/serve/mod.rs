@@ -1,7 +1,8 @@
 //! `quorate serve`: runs one replica in this process.
 //!
-//! All settings are checked before anything is opened. SIGTERM and SIGINT shut down gracefully, and a second
-//! signal exits at once. So does a fault (a fatal error), because peers take over when the process is gone.
+//! All settings are checked before any port or file is opened. SIGTERM and SIGINT shut down gracefully, and a
+//! second signal exits at once. A fault (a fatal error) also exits at once, so that the peers notice and fail
+//! over.
 
 pub(crate) mod flags;
 pub(crate) mod log;
@@ -58,7 +59,6 @@ pub(crate) fn read_settings(
     Ok(settings)
 }
 
-/// Runs the replica until a signal or a fault.
 pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
     let settings = read_settings(arguments.flags, environment, arguments.config.as_deref())?;
     log::start(&settings.log_filter, settings.log_json)?;
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_library_checks_the_parsed_settings() {
+    fn builder_rejects_out_of_range_lease_settings() {
         for line in ["", "--bind 0.0.0.0", "--bind ::1 --http 80"] {
             read(line).expect(line);
         }

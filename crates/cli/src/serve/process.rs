@@ -1,4 +1,4 @@
-//! Process-wide setup: the parent watch, the open file limit and the panic hook.
+//! Process-wide setup: exiting with the parent process, the open file limit and the panic hook.
 
 use std::io;
 use std::os::unix::process::parent_id;
@@ -8,8 +8,8 @@ use rustix::process::{Resource, Signal, getrlimit, setrlimit};
 use crate::exit::Failure;
 
 /// Enough for ten thousand watchers and the peer connections.
-const OPEN_FILES_WANTED: u64 = 65_536;
-/// Below this, a replica accepts fewer connections than its limits allow (docs/limits.md).
+const OPEN_FILES_TARGET: u64 = 65_536;
+/// Below this, a replica accepts fewer client connections than its documented maximum (docs/limits.md).
 const OPEN_FILES_NEEDED: u64 = 17_664;
 
 /// Kills this process when `parent` exits for any reason.
@@ -48,7 +48,7 @@ fn watch_parent(parent: u32) -> io::Result<()> {
 /// warning.
 pub(crate) fn raise_open_files_limit() {
     let mut limit = getrlimit(Resource::Nofile);
-    let wanted = OPEN_FILES_WANTED.min(limit.maximum.unwrap_or(u64::MAX));
+    let wanted = OPEN_FILES_TARGET.min(limit.maximum.unwrap_or(u64::MAX));
     if limit.current.is_some_and(|current| current < wanted) {
         limit.current = Some(wanted);
         if let Err(errno) = setrlimit(Resource::Nofile, limit) {

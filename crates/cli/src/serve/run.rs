@@ -1,4 +1,4 @@
-//! Starts the replica, and runs it until a signal or a fault.
+//! Starts the replica, and runs it until a signal or a fault (a fatal error, such as a disk failure).
 
 use quorate::{Builder, StartError};
 use quorate_types::chain;
@@ -37,7 +37,7 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
             }
             // A learner reports readiness too: its systemd start must finish before it can be promoted.
             ready = coordinator.replica().started(), if !is_ready => {
-                // The branch above reports a fault.
+                // An error here means a fault, which the `coordinator.fault()` branch reports.
                 if ready.is_ok() {
                     tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
                     notify::ready();

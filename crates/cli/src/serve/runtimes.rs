@@ -1,7 +1,7 @@
 //! A replica's two Tokio runtimes: one for consensus, and one for clients. The store has its own threads.
 //!
-//! On a shared runtime, heartbeats would queue behind the sessions that reconnect after a leader change. With
-//! a hundred thousand sessions, that causes another election, and they all reconnect again.
+//! On a shared runtime, heartbeats would queue behind the clients that reconnect after a leader change. With
+//! a hundred thousand clients, that causes another election, and they all reconnect again.
 
 use tokio::runtime::{Builder, Runtime};
 
@@ -11,7 +11,6 @@ use crate::exit::Failure;
 const THREADS_MIN: usize = 2;
 const THREADS_MAX: usize = 8;
 
-/// Separate runtimes, so that a burst of clients cannot delay heartbeats.
 pub(super) struct Runtimes {
     pub(super) consensus: Runtime,
     pub(super) clients: Runtime,

@@ -10,7 +10,6 @@ use serde::Serialize;
 use crate::output::enum_name;
 use crate::output::json_view::json_view;
 
-/// One event of a worker.
 #[derive(Debug, Serialize)]
 pub(super) struct Line {
     worker: String,
@@ -19,7 +18,7 @@ pub(super) struct Line {
     epoch: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     work: Option<Work>,
-    /// The generation of the assignment's content.
+    /// The assignment's version, which increases when its content changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     generation: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +50,7 @@ json_view! {
 }
 
 impl Line {
-    pub(super) fn of(name: &Name, event: &'static str) -> Self {
+    pub(super) fn new(name: &Name, event: &'static str) -> Self {
         Self {
             worker: name.to_string(),
             event,
@@ -98,7 +97,7 @@ impl Line {
             work: Some(view),
             generation: Some(assignment.generation),
             binlog: written.as_ref().map(Binlog::of),
-            ..Self::of(name, event)
+            ..Self::new(name, event)
         }
     }
 
@@ -169,7 +168,7 @@ mod tests {
         let json = json_line(&line).expect("JSON");
         let want = r#""generation":2,"binlog":{"id":12,"segment_id":9,"rows":500},"monotonic_ns":"#;
         assert!(json.contains(want), "{json}");
-        let ended = Line::of(&name, "ended").with_remaining(3);
+        let ended = Line::new(&name, "ended").with_remaining(3);
         assert_eq!(
             ended.text(),
             "data-1 ended with 3 assignments not yet handed over\n"

@@ -1,4 +1,5 @@
-//! Reads a snapshot of etcd for `inspect` and `restore`: progress, warnings and the summary.
+//! Reads an etcd snapshot for `quorate snapshot inspect` and `restore`, and reports its progress, warnings
+//! and a summary.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -53,6 +54,7 @@ pub(super) fn read(source: &Source<'_>, skip_hash_check: bool) -> Result<EtcdSna
 
 /// Warnings about the import. Data above a limit is still imported; the limit only rejects further writes.
 fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
+    // `image` is a read-only view of the imported state.
     let EtcdSnapshot { image, summary, .. } = snapshot;
     let mut warnings = Vec::new();
     if let Some(version) = &summary.storage_version

@@ -78,6 +78,7 @@ pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
         exported = result => exported.map_err(io::Error::other).flatten().map_err(failed)?,
         _ = signals.next() => return Err(Failure::Failed("interrupted; no file was created".to_owned())),
     };
+    // Check again, because the file may have been created during the export.
     check_writable(&arguments.file, arguments.force)?;
     temporary.install(&arguments.file)?;
 
@@ -112,7 +113,8 @@ impl View {
     fn of(arguments: &Export, backup: &LoadedBackup, exported: &Exported) -> Self {
         let image = backup.image();
         let counts = image.counts();
-        let coordinator = [
+        // State that etcd cannot store. The default database always exists, so it is not counted.
+        let omitted = [
             (counts.databases.saturating_sub(1), "databases of the catalog"),
             (counts.collections, "collections, with their segments and indexes"),
             (counts.sessions, "worker sessions"),
@@ -122,7 +124,7 @@ impl View {
             ),
             (image.kv_alarms().len() as u64, "alarms"),
         ];
-        let coordinator = coordinator.iter().filter(|(count, _)| *count > 0);
+        let omitted = omitted.iter().filter(|(count, _)| *count > 0);
         let passwords = exported.lost_passwords.iter().map(|user| {
             format!(
                 "the password of user {user}, which is not a bcrypt hash, so that user cannot log in to etcd; set \
@@ -138,7 +140,7 @@ impl View {
             leases: image.kv_leases().count(),
             users: image.kv_auth().users().count(),
             roles: image.kv_auth().roles().count(),
-            not_exported: coordinator
+            not_exported: omitted
                 .map(|(count, what)| format!("{what}: {count}"))
                 .chain(passwords)
                 .collect(),

@@ -117,7 +117,7 @@ pub(crate) struct Restore {
     pub(crate) replicas: String,
     pub(crate) token: Option<String>,
     pub(crate) bump_revision: Option<u64>,
-    /// The revision to bump to instead, if the backup's is lower.
+    /// If this is above the backup's revision, bump to exactly this revision and ignore `bump_revision`.
     pub(crate) target_revision: Option<u64>,
     pub(crate) skip_hash_check: bool,
     pub(crate) output: Format,
@@ -171,11 +171,11 @@ impl RestoreArguments {
         let (name, replicas) = match self.replicas {
             Some(replicas) => (name, replicas),
             None => {
-                let (list, own) = (
+                let (list, own_urls) = (
                     self.initial_cluster.as_deref(),
                     self.initial_advertise_peer_urls.as_deref(),
                 );
-                quorate_config::etcd::restored_cluster(&name, list, own).map_err(Failure::Usage)?
+                quorate_config::etcd::restored_cluster(&name, list, own_urls).map_err(Failure::Usage)?
             }
         };
         if self.wal_dir.is_some() {
@@ -236,12 +236,12 @@ pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
 
 /// Creates one replica's data directory.
 pub(crate) async fn restore(arguments: Restore) -> Result<(), Failure> {
-    let listed = quorate_config::parse_list(&arguments.replicas, None);
-    let listed = listed.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
+    let members = quorate_config::parse_list(&arguments.replicas, None);
+    let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     // Reject now what `serve` would reject later.
     let start = Coordinator::builder()
         .name(&arguments.name)
-        .replicas(listed.clone())
+        .replicas(members.clone())
         .data_dir(&arguments.data_dir);
     start.check().map_err(|error| serve::failure(&error))?;
     let name = MemberName::new(arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
@@ -268,7 +268,7 @@ pub(crate) async fn restore(arguments: Restore) -> Result<(), Failure> {
             bytes(backup.image().kv_bytes())
         ));
     }
-    let restored = backup.restore(&arguments.data_dir, &name, &listed, &token).await;
+    let restored = backup.restore(&arguments.data_dir, &name, &members, &token).await;
     let restored = restored.map_err(|error| source.failure(&error))?;
     let view = RestoredView::of(
         &name,

@@ -1,4 +1,4 @@
-//! A directory of backups that are named by their time, of which only the newest are kept.
+//! Implements `quorate snapshot save --keep`: names backups by their time, and deletes the oldest.
 
 use std::fs;
 use std::io;
@@ -21,13 +21,13 @@ pub(super) fn prefix(text: &str) -> Result<String, String> {
     }
 }
 
-/// The name of a backup taken at this time.
 pub(super) fn file_name(prefix: &str, unix_ms: u64) -> String {
     let time = utc(unix_ms).replace(['-', ':'], "").replace(' ', "T");
     format!("{prefix}-{time}.snap")
 }
 
-/// Deletes all but `keep` backups, and older `.tmp` files. The new backup `saved` is always kept.
+/// Keeps the new backup `saved` and the newest others, `keep` in total, and deletes the rest. Also deletes
+/// unfinished `.tmp` backups that are older than `saved`.
 pub(super) fn prune(directory: &Path, prefix: &str, saved: &str, keep: usize) -> io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_backups_the_saved_one_and_other_files_stay() {
+    fn prune_keeps_the_newest_backups_the_one_just_saved_and_unrelated_files() {
         let day = |day: u64| file_name("quorate", day * 86_400_000);
         assert_eq!(day(1), "quorate-19700102T000000Z.snap");
         for (saved, keep, want) in [
@@ -82,13 +82,13 @@ mod tests {
             }
             prune(directory.path(), "quorate", &day(saved), keep).unwrap();
             let entries = fs::read_dir(directory.path()).unwrap();
-            let mut left: Vec<_> = entries
+            let mut remaining: Vec<_> = entries
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())
                 .collect();
             let mut want: Vec<_> = want.into_iter().map(day).chain(others).collect();
-            left.sort();
+            remaining.sort();
             want.sort();
-            assert_eq!(left, want, "saved {saved}, keep {keep}");
+            assert_eq!(remaining, want, "saved {saved}, keep {keep}");
         }
     }
 }

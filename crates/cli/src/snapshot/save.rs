@@ -35,7 +35,7 @@ pub(super) async fn run(path: &Path, force: bool, connection: &Connection) -> Re
     connection.output().result(&view, || view.show())
 }
 
-/// Saves a backup under the current time. Old ones are deleted only after it has been verified.
+/// Saves a backup named after the current time. Old backups are deleted only after the new one is verified.
 pub(super) async fn run_in_directory(
     directory: &Path,
     prefix: &str,

@@ -16,7 +16,8 @@ pub(super) enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// `-` is standard input. Its copy goes next to `data_dir` if the temporary directory is read-only, as in a pod.
+    /// Opens `path`, where `-` means standard input. Standard input is copied to the temporary directory or,
+    /// if that is read-only, as in a pod, to the parent of `data_dir`.
     pub(super) fn open(path: &'a Path, data_dir: Option<&Path>) -> Result<Self, Failure> {
         if path.as_os_str() != "-" {
             return Ok(Self::File(path));
@@ -47,7 +48,6 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The source's name in messages.
     pub(super) fn name(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),

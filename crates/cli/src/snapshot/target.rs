@@ -7,7 +7,7 @@ use quorate::backup::data_directory_around;
 use crate::output::note;
 
 /// The variable by which the container image and the Kubernetes manifests set the data directory of `serve`.
-const VARIABLE: &str = "QUORATE_DATA_DIR";
+const DATA_DIR_VARIABLE: &str = "QUORATE_DATA_DIR";
 
 /// Warns but does not fail, because a restored directory may be moved into place afterwards.
 pub(super) fn warn_if_misplaced(target: &Path) {
@@ -20,12 +20,12 @@ pub(super) fn warn_if_misplaced(target: &Path) {
         ));
     }
     let resolve = |path: &Path| path.canonicalize().or_else(|_| absolute(path)).ok();
-    if let Some(served) = std::env::var_os(VARIABLE).filter(|served| !served.is_empty())
-        && resolve(served.as_ref()) != resolve(target)
+    if let Some(serve_dir) = std::env::var_os(DATA_DIR_VARIABLE).filter(|serve_dir| !serve_dir.is_empty())
+        && resolve(serve_dir.as_ref()) != resolve(target)
     {
         note(&format!(
-            "warning: `quorate serve` uses {} here ({VARIABLE}), and will not read a backup that is restored to {name}",
-            served.display()
+            "warning: `quorate serve` uses {} here ({DATA_DIR_VARIABLE}), and will not read a backup that is restored to {name}",
+            serve_dir.display()
         ));
     }
 }

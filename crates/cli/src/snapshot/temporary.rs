@@ -1,4 +1,4 @@
-//! Creates an output file under another name, so that it is either complete and durable, or absent.
+//! Writes a file as `NAME.tmp` and then renames it, so that it is either complete and durable, or absent.
 
 use std::fs::{self, File};
 use std::io;
@@ -35,6 +35,7 @@ impl Temporary {
             .open(&self.path)
     }
 
+    /// Renames the file to `path`, and syncs the directory.
     pub(super) fn install(&self, path: &Path) -> Result<(), Failure> {
         let directory = match path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,

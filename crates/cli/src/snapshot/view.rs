@@ -131,6 +131,7 @@ pub(super) struct RestoredView {
     name: String,
     data_dir: String,
     index: u64,
+    /// The revision of the coordinator API, which is separate from that of the etcd API.
     revision: u64,
     etcd_revision: u64,
     state_digest: String,

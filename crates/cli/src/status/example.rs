@@ -1,4 +1,4 @@
-//! Statuses for tests.
+//! Example replica statuses for the tests of `quorate status`.
 
 use quorate_client::v1::{self, MemberInfo, Role, StatusResponse};
 use quorate_server::cluster_status::MemberStatus;

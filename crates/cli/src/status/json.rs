@@ -1,4 +1,4 @@
-//! The JSON form of the status. Within a major version, fields are only added.
+//! The JSON output of `quorate status`. Fields are never removed within a major version.
 
 use quorate_client::v1;
 use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
@@ -7,13 +7,13 @@ use serde::Serialize;
 use crate::output::enum_name;
 use crate::output::json_view::json_view;
 
-/// The whole cluster.
 #[derive(Debug, Serialize)]
 pub(super) struct View {
     cluster_id: String,
     /// `null` if no leader responds.
     leader: Option<LeaderView>,
-    /// `equal`, `different`, or `unknown` while no two replicas show the same log index.
+    /// Whether the replicas' state hashes are `equal` or `different`; `unknown` if no two are at the same
+    /// index.
     digests: &'static str,
     last_leader_change: Option<ChangeView>,
     replicas: Vec<ReplicaView>,
@@ -90,6 +90,7 @@ json_view! {
 
     struct PeerView from peer: v1::PeerStatus {
         node_id: u64,
+        /// Whether the replica has a liveness connection to this peer.
         linked: bool,
         round_trip_us: u64,
         matched_index: u64,

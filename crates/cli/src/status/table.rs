@@ -1,4 +1,4 @@
-//! The text form of the status. Partitions, watchers, timings and peers are only in the JSON.
+//! The text output of `quorate status`. Partitions, watchers, timings and peers are only in the JSON.
 //!
 //! Lines are at most 80 characters long, unless a single name or number is longer. If the tables would be
 //! wider, each replica gets a paragraph instead.
@@ -77,6 +77,7 @@ fn leader(cluster: &ClusterStatus) -> String {
     }
 }
 
+/// Describes whether the replicas' state hashes agree.
 fn digests(digests: &Digests) -> String {
     match digests {
         Digests::Equal { index, replicas } => {
@@ -307,7 +308,7 @@ error    b at 10.0.0.2:2379: timed out
     }
 
     #[test]
-    fn eighty_columns_hold_the_largest_numbers() {
+    fn output_fits_in_80_columns_with_the_largest_numbers() {
         let mut replicas: Vec<MemberStatus> =
             (1..=5).map(|node| replica(node, Role::Follower, 57, 1)).collect();
         for replica in &mut replicas {

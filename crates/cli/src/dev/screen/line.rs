@@ -4,19 +4,18 @@
 
 use crate::dev::event::Tone;
 
-/// A sequence of text pieces, each with its own tone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::dev) struct Line {
     pub(in crate::dev) pieces: Vec<(Tone, String)>,
 }
 
 impl Line {
-    pub(in crate::dev) fn of(tone: Tone, text: impl AsRef<str>) -> Self {
+    pub(in crate::dev) fn new(tone: Tone, text: impl AsRef<str>) -> Self {
         Self::default().then(tone, text)
     }
 
     pub(super) fn then(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
-        // The text may come from a replica or a file.
+        // Replace control characters, because the text may come from a replica or a file.
         let text = text
             .as_ref()
             .chars()
@@ -28,11 +27,11 @@ impl Line {
 
     /// Truncates the line to `width` columns.
     pub(super) fn cut(self, width: usize) -> Self {
-        let mut left = width;
+        let mut remaining = width;
         let mut pieces = Vec::new();
         for (tone, text) in self.pieces {
-            let text: String = text.chars().take(left).collect();
-            left -= text.chars().count();
+            let text: String = text.chars().take(remaining).collect();
+            remaining -= text.chars().count();
             if !text.is_empty() {
                 pieces.push((tone, text));
             }
@@ -40,13 +39,11 @@ impl Line {
         Self { pieces }
     }
 
-    /// The width in columns.
     pub(super) fn width(&self) -> usize {
         self.pieces.iter().map(|(_, text)| text.chars().count()).sum()
     }
 
-    /// The text without styles.
-    pub(in crate::dev) fn plain(&self) -> String {
+    pub(in crate::dev) fn plain_text(&self) -> String {
         let text: String = self.pieces.iter().map(|(_, text)| text.as_str()).collect();
         text.trim_end().to_owned()
     }
@@ -72,7 +69,7 @@ mod tests {
 
     #[test]
     fn lines_are_cut_at_their_width() {
-        let line = || Line::of(Tone::Bold, "abc").then(Tone::Plain, "d\u{1b}f");
+        let line = || Line::new(Tone::Bold, "abc").then(Tone::Plain, "d\u{1b}f");
         for (width, want) in [
             (0, ""),
             (2, "ab"),
@@ -82,13 +79,13 @@ mod tests {
             (6, "abcd?f"),
             (80, "abcd?f"),
         ] {
-            assert_eq!(line().cut(width).plain(), want, "{width}");
+            assert_eq!(line().cut(width).plain_text(), want, "{width}");
         }
         assert_eq!(line().width(), 6);
     }
 
     #[test]
-    fn cells_have_their_width() {
+    fn cells_are_padded_or_truncated_to_their_width() {
         let cases = [
             ("ab", "ab  ", "  ab"),
             ("abcd", "abcd", "abcd"),

@@ -25,7 +25,7 @@ const ABBREVIATIONS: [(&str, &str); 6] = [
     ("first_commit", "commit"),
     ("acknowledged", "ack"),
 ];
-const KEYS: &str = "1-5  k kill  K leader  w worker  s stop  c cont  t term  r start  l lead  q quit";
+const KEY_HELP: &str = "1-5  k kill  K leader  w worker  s stop  c cont  t term  r start  l lead  q quit";
 
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     let mut lines = header(state);
@@ -52,7 +52,7 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.extend(recent);
     lines.extend(std::iter::repeat_n(Line::default(), empty));
     if height > 0 {
-        lines.push(Line::of(Tone::Dim, KEYS));
+        lines.push(Line::new(Tone::Dim, KEY_HELP));
     }
     lines.into_iter().map(|line| line.cut(width)).collect()
 }
@@ -68,43 +68,43 @@ pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
     lines
 }
 
-/// Renders a message after its time, in seconds since the start.
+/// Renders a message, prefixed with its time in seconds since startup.
 pub(super) fn message_line(state: &State, message: &Message) -> Line {
     let since = message.at.since(state.settings.started_at).as_secs_f64();
-    Line::of(Tone::Dim, format!("{since:8.3}  ")).then(message.tone, &message.text)
+    Line::new(Tone::Dim, format!("{since:8.3}  ")).then(message.tone, &message.text)
 }
 
 fn header(state: &State) -> Vec<Line> {
     let settings = &state.settings;
     let up = clock(state.now.since(settings.started_at));
-    let what = match state.replicas.len() {
+    let size = match state.replicas.len() {
         0 => String::new(),
         1 => "  1 replica".to_owned(),
         replicas => format!("  {replicas} replicas"),
     };
-    let title = Line::of(Tone::Bold, "quorate dev")
+    let title = Line::new(Tone::Bold, "quorate dev")
         .then(
             Tone::Plain,
-            format!("{what}  profile {}  up {up}  ", settings.profile),
+            format!("{size}  profile {}  up {up}  ", settings.profile),
         )
         .then(Tone::Dim, &settings.directory);
     vec![title, leader(state)]
 }
 
 fn leader(state: &State) -> Line {
-    match (&state.stage, state.leader, state.leaderless) {
-        (Stage::Stopping, ..) => Line::of(Tone::Warn, "stopping"),
-        (Stage::Starting(what), ..) => Line::of(Tone::Warn, format!("starting: {what}")),
+    match (&state.stage, state.leader, state.leaderless_since) {
+        (Stage::Stopping, ..) => Line::new(Tone::Warn, "stopping"),
+        (Stage::Starting(what), ..) => Line::new(Tone::Warn, format!("starting: {what}")),
         (Stage::Running, Some((leader, since)), _) => {
             let time = clock(state.now.since(since));
-            // The client reports this leader until it learns of another.
+            // The client keeps reporting a dead or paused leader until it learns of a new one.
             let is_responding = state.is_responding(leader.node);
-            let (tone, silent) = if is_responding {
+            let (tone, suffix) = if is_responding {
                 (Tone::Good, "")
             } else {
                 (Tone::Warn, " does not respond")
             };
-            Line::of(tone, format!("leader {}{silent}", state.name(leader.node))).then(
+            Line::new(tone, format!("leader {}{suffix}", state.name(leader.node))).then(
                 Tone::Plain,
                 format!(
                     "  term {}  for {time}  failovers {}",
@@ -114,7 +114,7 @@ fn leader(state: &State) -> Line {
         }
         (Stage::Running, None, since) => {
             let since: MonotonicTime = since.unwrap_or(state.settings.started_at);
-            Line::of(
+            Line::new(
                 Tone::Bad,
                 format!("no leader for {}", short(state.now.since(since))),
             )
@@ -122,7 +122,7 @@ fn leader(state: &State) -> Line {
     }
 }
 
-/// As many endpoints as fit; a client needs only one.
+/// Lists as many client addresses as fit in `width`; a client needs only one.
 fn endpoints(state: &State, width: usize) -> Line {
     let mut text = String::new();
     for replica in &state.replicas {
@@ -135,7 +135,7 @@ fn endpoints(state: &State, width: usize) -> Line {
         }
         text.push_str(next);
     }
-    Line::of(Tone::Dim, "etcd endpoints ").then(Tone::Plain, text)
+    Line::new(Tone::Dim, "etcd endpoints ").then(Tone::Plain, text)
 }
 
 fn selected(state: &State) -> Option<Line> {
@@ -144,7 +144,7 @@ fn selected(state: &State) -> Option<Line> {
         "    {}: console http://{}  log {}",
         info.name, info.http_address, info.log
     );
-    Some(Line::of(Tone::Dim, text))
+    Some(Line::new(Tone::Dim, text))
 }
 
 /// The replicas' warnings in one line, which is empty if there are none.
@@ -160,7 +160,7 @@ fn warnings(state: &State) -> Line {
     let texts: Vec<String> = texts.collect();
     match texts.as_slice() {
         [] => Line::default(),
-        texts => Line::of(Tone::Warn, format!("    ! {}", texts.join("; "))),
+        texts => Line::new(Tone::Warn, format!("    ! {}", texts.join("; "))),
     }
 }
 
@@ -168,7 +168,7 @@ fn warnings(state: &State) -> Line {
 fn load(state: &State) -> Vec<Line> {
     let counts = state.workers.counts();
     let if_nonzero = |number: usize, tone| if number > 0 { tone } else { Tone::Plain };
-    let workers = Line::of(Tone::Dim, "SESSIONS ")
+    let workers = Line::new(Tone::Dim, "SESSIONS ")
         .then(Tone::Good, format!("Ready {}", counts.ready))
         .then(Tone::Plain, format!(" of {}", state.workers.len()))
         .then(
@@ -188,7 +188,7 @@ fn load(state: &State) -> Vec<Line> {
         .map_or(Tone::Plain, |_| Tone::Bad);
     let write_age = write_age.map_or_else(String::new, |age| format!("  last {} ago", short(age)));
     let failed = |number: u64| if number > 0 { Tone::Bad } else { Tone::Plain };
-    let writes = Line::of(Tone::Dim, "WRITES   ")
+    let writes = Line::new(Tone::Dim, "WRITES   ")
         .then(Tone::Plain, format!("acknowledged {}", count(load.acknowledged)))
         .then(failed(load.failed), format!("  failed {}", count(load.failed)))
         .then(
@@ -196,7 +196,7 @@ fn load(state: &State) -> Vec<Line> {
             format!("  waiting {}  {:.0}/s", load.waiting(), load.rate(state.now)),
         )
         .then(write_age_tone, write_age);
-    let reads = Line::of(Tone::Dim, "READS    ")
+    let reads = Line::new(Tone::Dim, "READS    ")
         .then(Tone::Plain, format!("completed {}", count(load.reads)))
         .then(
             failed(load.reads_failed),
@@ -205,10 +205,11 @@ fn load(state: &State) -> Vec<Line> {
     vec![workers, writes, reads]
 }
 
-/// The assignment counts of as many workers as fit: `CHANNELS+SEGMENTS`, or the tasks of an index node.
+/// Lists as many workers as fit, each with its assignment counts as `CHANNELS+SEGMENTS`. For an index node,
+/// the count is its number of index tasks.
 fn assignments(state: &State, width: usize) -> Line {
     let mut text = String::new();
-    for (name, held) in state.workers.held() {
+    for (name, held) in state.workers.assignment_counts() {
         let segments = match held.segments {
             0 => String::new(),
             segments => format!("+{segments}"),
@@ -219,33 +220,33 @@ fn assignments(state: &State, width: usize) -> Line {
         }
         text.push_str(&next);
     }
-    Line::of(Tone::Dim, "WORK     ").then(Tone::Plain, text)
+    Line::new(Tone::Dim, "WORK     ").then(Tone::Plain, text)
 }
 
-/// The last failover. It always takes three lines, so that the layout does not shift.
+/// Renders the last failover, always in three lines, so that the layout does not shift.
 fn failover(state: &State, width: usize) -> Vec<Line> {
-    let heading = Line::of(Tone::Dim, "LAST FAILOVER ");
+    let heading = Line::new(Tone::Dim, "LAST FAILOVER ");
     let Some(failover) = &state.failover else {
         let none = heading.then(Tone::Dim, "none yet: kill the leader (K) and watch");
         return vec![none, Line::default(), Line::default()];
     };
-    let ago = short(state.now.since(failover.seen));
+    let ago = short(state.now.since(failover.leader_seen_at));
     let (from, to) = (state.name(failover.from), state.name(failover.to.node));
     let took = failover
         .election
         .as_ref()
         .map(|election| format!(", election {}", short(election.took)));
-    let what = format!(
+    let summary = format!(
         "{from} -> {to}  term {}  {}{}  {ago} ago",
         failover.to.term,
         failover.reason(),
         took.unwrap_or_default()
     );
     let fenced = format!("; sessions lost {}", failover.fenced);
-    let waited = Line::of(Tone::Bold, format!("  {}", failover.waited())).then(Tone::Plain, fenced);
-    let steps = Line::of(Tone::Plain, format!("  {}", failover.steps()));
+    let waited = Line::new(Tone::Bold, format!("  {}", failover.client_wait())).then(Tone::Plain, fenced);
+    let steps = Line::new(Tone::Plain, format!("  {}", failover.steps()));
     vec![
-        heading.then(Tone::Plain, what),
+        heading.then(Tone::Plain, summary),
         waited,
         abbreviate_to_fit(steps, width),
     ]
@@ -255,11 +256,11 @@ fn abbreviate_to_fit(steps: Line, width: usize) -> Line {
     if steps.width() <= width {
         return steps;
     }
-    let mut text = steps.plain();
+    let mut text = steps.plain_text();
     for (long, brief) in ABBREVIATIONS {
         text = text.replace(long, brief);
     }
-    Line::of(Tone::Plain, text)
+    Line::new(Tone::Plain, text)
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@ use crate::dev::event::{RunState, Tone};
 use crate::dev::format::clock;
 use crate::dev::state::{Replica, State};
 
-/// The narrowest screen that fits the wide table.
-const WIDE: usize = 116;
+/// A screen of at least this width gets the table with additional fields.
+const WIDE_TABLE_WIDTH: usize = 116;
 
 /// The heading and one line per replica. If `mark_selected`, the selected replica is marked.
 pub(super) fn table(state: &State, width: usize, mark_selected: bool) -> Vec<Line> {
-    let wide = width >= WIDE;
+    let wide = width >= WIDE_TABLE_WIDTH;
     let mut lines = vec![column_headings(wide)];
     for (index, replica) in state.replicas.iter().enumerate() {
         lines.push(row(
@@ -56,7 +56,7 @@ fn column_headings(wide: bool) -> Line {
             right("FLUSH ms", 8),
         );
     }
-    Line::of(Tone::Dim, text)
+    Line::new(Tone::Dim, text)
 }
 
 fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: bool) -> Line {
@@ -69,10 +69,10 @@ fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: boo
         _ => Tone::Plain,
     };
     let name = format!("{mark} {} {}", index + 1, left(&replica.info.name, 8));
-    let line = Line::of(if selected { Tone::Bold } else { Tone::Plain }, name)
+    let line = Line::new(if selected { Tone::Bold } else { Tone::Plain }, name)
         .then(Tone::Plain, format!(" {}", left(&replica.process(), 11)))
         .then(tone, format!(" {}", left(role, 9)));
-    // A stale status still shows how far the log was, so it is dimmed instead of hidden.
+    // A stale status still shows the last known log indexes, so it is dimmed instead of hidden.
     let Some((_, status)) = &replica.status else {
         return line;
     };

@@ -1,4 +1,4 @@
-//! Tests of the rendered screen.
+//! Tests the text that `quorate dev` renders for a given cluster state.
 
 use quorate_client::v1;
 
@@ -111,7 +111,10 @@ fn after_failover(replicas: usize) -> State {
 }
 
 fn rendered(state: &State, width: usize, height: usize) -> Vec<String> {
-    screen(state, width, height).iter().map(Line::plain).collect()
+    screen(state, width, height)
+        .iter()
+        .map(Line::plain_text)
+        .collect()
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         assert_eq!(line, want, "line {number} of\n{}", lines.join("\n"));
     }
     assert_eq!(lines.len(), 24);
-    assert_eq!(lines[23], KEYS, "the key help fits on the last line");
+    assert_eq!(lines[23], KEY_HELP, "the key help fits on the last line");
 }
 
 #[test]
@@ -244,7 +247,10 @@ fn warnings_are_shown_until_the_status_is_stale() {
 
 #[test]
 fn line_mode_report_has_the_same_content_as_the_screen() {
-    let report: Vec<String> = report(&after_failover(3), 120).iter().map(Line::plain).collect();
+    let report: Vec<String> = report(&after_failover(3), 120)
+        .iter()
+        .map(Line::plain_text)
+        .collect();
     for want in [
         "leader b  term 2",
         "2 b        pid 4001    leader",

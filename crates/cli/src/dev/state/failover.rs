@@ -1,69 +1,64 @@
-//! One leader change: its reason, its steps, and how long clients waited.
+//! Measures one leader change for `quorate dev`: its reason, its steps, and how long clients waited.
 //!
-//! Steps are timed from the user's action that caused the change, or else from the first step. A failover has
-//! *settled* once its figures are final. A *gap* is the time between two acknowledged writes.
+//! The steps are the election's phases and the acknowledgement that ends the longest gap. A *gap* is the time
+//! between two acknowledged writes. A failover is *finalized* once its measurements are complete.
 
 use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::load::{Gap, Load};
+use super::load::{Gap, RequestStats};
 use crate::dev::event::{Action, LeaderTerm};
 use crate::dev::format::short;
 use crate::dev::monotonic_time::MonotonicTime;
 
-/// A failover settles no sooner than this after the new leader is known, so that writes have resumed.
-const SETTLES_AFTER: Duration = Duration::from_millis(400);
+/// After the new leader is known, wait at least this long for writes to resume before finalizing.
+const FINALIZE_DELAY_MIN: Duration = Duration::from_millis(400);
 /// A gap that begins more than this after the new leader is known does not belong to the failover.
-const GAP_ENDS_WITHIN: Duration = Duration::from_millis(50);
+const GAP_BEGINS_WITHIN: Duration = Duration::from_millis(50);
 /// How long to wait for the new leader to report its election.
 const ELECTION_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A failover settles after this even if no write is acknowledged.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Without a user action as its cause, a failover ignores gaps that ended this long before the new leader was
-/// known.
+/// A failover is finalized this long after the new leader is known, even if no write is acknowledged.
+const FINALIZE_TIMEOUT: Duration = Duration::from_secs(10);
+/// If no user action caused the failover, gaps that ended more than this long before the new leader was known
+/// are ignored.
 const LOOK_BACK: Duration = Duration::from_secs(2);
 
-/// What is known of one leader change.
 #[derive(Debug, Clone)]
 pub(in crate::dev) struct Failover {
     /// The node id of the previous leader.
     pub(in crate::dev) from: u64,
-    /// The new leader.
     pub(in crate::dev) to: LeaderTerm,
     /// When the client learned of the new leader.
-    pub(in crate::dev) seen: MonotonicTime,
+    pub(in crate::dev) leader_seen_at: MonotonicTime,
     /// The user's action that caused the change, and its time.
     pub(in crate::dev) cause: Option<(MonotonicTime, Action)>,
-    /// The new leader's report of its election.
     pub(in crate::dev) election: Option<Election>,
-    /// The longest gap between acknowledged writes. Set when the failover settles.
+    /// The longest gap between acknowledged writes. Set when the failover is finalized.
     pub(in crate::dev) gap: Option<Gap>,
-    /// When the failover settled.
-    pub(in crate::dev) settled: Option<MonotonicTime>,
-    /// How many worker sessions had been fenced before the failover.
+    pub(in crate::dev) finalized_at: Option<MonotonicTime>,
+    /// How many worker sessions had been fenced (ended by the cluster) before the failover.
     pub(super) fenced_before: u64,
     /// How many worker sessions were fenced during the failover.
     pub(in crate::dev) fenced: u64,
-    /// The leader changed again before this failover settled.
+    /// The leader changed again before this failover was finalized.
     superseded: bool,
     /// Only gaps that end after this time count.
-    since: MonotonicTime,
+    gaps_since: MonotonicTime,
 }
 
 /// An election, as the new leader's status reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::dev) struct Election {
-    /// Why there was an election.
     pub(in crate::dev) reason: v1::LeaderChangeReason,
     /// The election's duration, from the new leader's first sign that the old leader was gone.
     pub(in crate::dev) took: Duration,
-    /// The name and time of each step.
+    /// The name and time of each phase.
     pub(in crate::dev) phases: Vec<(String, MonotonicTime)>,
 }
 
 impl Election {
-    pub(super) fn read(change: &v1::LeaderChange) -> Self {
+    pub(super) fn from_proto(change: &v1::LeaderChange) -> Self {
         let phase = |phase: &v1::Phase| (phase.name.clone(), MonotonicTime(phase.monotonic_ns));
         Self {
             reason: change.reason(),
@@ -74,55 +69,55 @@ impl Election {
 }
 
 impl Failover {
-    /// `earlier` is when the previous failover settled.
     pub(super) fn new(
         from: u64,
         to: LeaderTerm,
-        seen: MonotonicTime,
+        leader_seen_at: MonotonicTime,
         cause: Option<(MonotonicTime, Action)>,
-        earlier: Option<MonotonicTime>,
+        previous_finalized_at: Option<MonotonicTime>,
     ) -> Self {
-        let since = cause.map_or(seen.before(LOOK_BACK), |(at, _)| at);
+        let since = cause.map_or(leader_seen_at.before(LOOK_BACK), |(at, _)| at);
         Self {
             from,
             to,
-            seen,
+            leader_seen_at,
             cause,
             election: None,
             gap: None,
-            settled: None,
+            finalized_at: None,
             fenced_before: 0,
             fenced: 0,
             superseded: false,
-            since: since.max(earlier.unwrap_or_default()),
+            gaps_since: since.max(previous_finalized_at.unwrap_or_default()),
         }
     }
 
-    /// Settles the failover if its figures are complete or overdue. Returns true if this call settled it.
-    pub(super) fn settle(&mut self, now: MonotonicTime, load: &Load) -> bool {
-        if self.settled.is_some() {
+    /// Finalizes the failover if its measurements are complete or overdue. Returns true if this call did so.
+    pub(super) fn try_finalize(&mut self, now: MonotonicTime, load: &RequestStats) -> bool {
+        if self.finalized_at.is_some() {
             return false;
         }
-        let after = now.since(self.seen);
-        let acknowledged = load.last_acknowledged.is_some_and(|last| last > self.seen);
-        let is_reported = self.election.is_some() || after >= ELECTION_REPORT_TIMEOUT;
-        if (acknowledged && is_reported && after >= SETTLES_AFTER) || after >= SETTLE_TIMEOUT {
+        let elapsed = now.since(self.leader_seen_at);
+        let acknowledged = load
+            .last_acknowledged
+            .is_some_and(|last| last > self.leader_seen_at);
+        let is_reported = self.election.is_some() || elapsed >= ELECTION_REPORT_TIMEOUT;
+        if (acknowledged && is_reported && elapsed >= FINALIZE_DELAY_MIN) || elapsed >= FINALIZE_TIMEOUT {
             self.finalize(now, load);
             return true;
         }
         false
     }
 
-    /// Settles the failover early, because the leader has changed again.
-    pub(super) fn supersede(&mut self, now: MonotonicTime, load: &Load) {
+    /// Finalizes the failover early, because the leader has changed again.
+    pub(super) fn supersede(&mut self, now: MonotonicTime, load: &RequestStats) {
         self.finalize(now, load);
         self.superseded = true;
     }
 
-    /// Makes the current figures final.
-    fn finalize(&mut self, now: MonotonicTime, load: &Load) {
-        self.gap = load.longest(self.since, self.seen.after(GAP_ENDS_WITHIN));
-        self.settled = Some(now);
+    fn finalize(&mut self, now: MonotonicTime, load: &RequestStats) {
+        self.gap = load.longest_gap(self.gaps_since, self.leader_seen_at.after(GAP_BEGINS_WITHIN));
+        self.finalized_at = Some(now);
     }
 
     /// The reason in one word: the one that the new leader reported, or else the user's action.
@@ -130,7 +125,7 @@ impl Failover {
         use v1::LeaderChangeReason as Reason;
         match self.election.as_ref().map(|election| election.reason) {
             None | Some(Reason::Unspecified) => {
-                let action = self.cause.filter(|_| self.settled.is_some());
+                let action = self.cause.filter(|_| self.finalized_at.is_some());
                 action.map_or("reason unknown", |(_, action)| action_name(action))
             }
             Some(Reason::Formation) => "formation",
@@ -140,20 +135,19 @@ impl Failover {
         }
     }
 
-    /// Describes how long clients waited.
-    pub(in crate::dev) fn waited(&self) -> String {
-        match (self.gap, self.settled) {
+    pub(in crate::dev) fn client_wait(&self) -> String {
+        match (self.gap, self.finalized_at) {
             (Some(gap), _) => format!(
                 "clients waited {} between two acknowledged writes",
                 short(gap.length)
             ),
             (None, None) => "measuring how long clients wait".to_owned(),
-            (None, Some(_)) if self.superseded => "clients waited past another leader change".to_owned(),
+            (None, Some(_)) if self.superseded => "the leader changed again before writes resumed".to_owned(),
             (None, Some(_)) => "no writes were acknowledged around this time".to_owned(),
         }
     }
 
-    /// Describes the steps since the cause. Empty if none are known.
+    /// Lists each step with its delay since the user's action, or else since the first step. May be empty.
     pub(in crate::dev) fn steps(&self) -> String {
         let phases = self.election.iter().flat_map(|election| &election.phases);
         let mut steps: Vec<(&str, MonotonicTime)> = phases.map(|(name, at)| (name.as_str(), *at)).collect();
@@ -180,7 +174,6 @@ impl Failover {
     }
 }
 
-/// The name of an action in the list of steps.
 fn action_name(action: Action) -> &'static str {
     match action {
         Action::Kill => "kill",
@@ -226,8 +219,8 @@ mod tests {
         }
     }
 
-    fn acknowledged(us: &[u64]) -> Load {
-        let mut load = Load::default();
+    fn acknowledged(us: &[u64]) -> RequestStats {
+        let mut load = RequestStats::default();
         for us in us {
             load.acknowledge(at(*us));
         }
@@ -235,11 +228,11 @@ mod tests {
     }
 
     #[test]
-    fn settles_once_writes_resume_and_the_leader_reports_its_election() {
+    fn is_finalized_once_writes_resume_and_the_leader_reports_its_election() {
         let flowing = acknowledged(&[4_995_000, 5_013_000, 5_018_000]);
         let stuck = acknowledged(&[4_995_000]);
         let cases = [
-            ("too soon to settle", &flowing, true, 5_100_000, false),
+            ("too soon to finalize", &flowing, true, 5_100_000, false),
             ("400 ms after the election", &flowing, true, 5_412_000, true),
             (
                 "the leader has not reported yet",
@@ -250,14 +243,14 @@ mod tests {
             ),
             ("the leader never reports", &flowing, false, 8_012_000, true),
             ("no write is acknowledged", &stuck, true, 8_012_000, false),
-            ("the settle timeout ends", &stuck, true, 15_012_000, true),
+            ("FINALIZE_TIMEOUT elapsed", &stuck, true, 15_012_000, true),
         ];
         for (name, load, is_reported, now, want) in cases {
             let mut failover = failover(Some((at(5_000_000), Action::Kill)));
             failover.election = is_reported.then(election);
-            assert_eq!(failover.settle(at(now), load), want, "{name}");
-            assert_eq!(failover.settled.is_some(), want, "{name}");
-            assert!(!failover.settle(at(now), load), "{name}: it settles once");
+            assert_eq!(failover.try_finalize(at(now), load), want, "{name}");
+            assert_eq!(failover.finalized_at.is_some(), want, "{name}");
+            assert!(!failover.try_finalize(at(now), load), "{name}: finalized twice");
         }
     }
 
@@ -266,12 +259,12 @@ mod tests {
         let load = acknowledged(&[4_990_000, 4_995_000, 5_013_000, 5_018_000]);
         let mut killed = failover(Some((at(5_000_000), Action::Kill)));
         assert_eq!((killed.reason(), killed.steps().as_str()), ("reason unknown", ""));
-        assert_eq!(killed.waited(), "measuring how long clients wait");
+        assert_eq!(killed.client_wait(), "measuring how long clients wait");
         killed.election = Some(election());
         killed.finalize(at(6_000_000), &load);
         assert_eq!(killed.reason(), "crash");
         assert_eq!(
-            killed.waited(),
+            killed.client_wait(),
             "clients waited 18.0 ms between two acknowledged writes"
         );
         assert_eq!(

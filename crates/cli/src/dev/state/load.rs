@@ -1,19 +1,16 @@
-//! Statistics of the load as clients see it: counts, the write rate, and the gaps between acknowledged
-//! writes.
+//! Statistics of the simulated requests: counts, the write rate, and the gaps between acknowledged writes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::dev::monotonic_time::MonotonicTime;
 
-/// How many of the latest gaps are kept: about 20 seconds of the load.
+/// How many of the latest gaps are kept: about 20 seconds of writes.
 const GAPS_MAX: usize = 4_096;
-/// The window of the write rate.
 const RATE_WINDOW: Duration = Duration::from_secs(2);
 
-/// Counters of reads and writes, and the latest gaps.
 #[derive(Debug, Default)]
-pub(in crate::dev) struct Load {
+pub(in crate::dev) struct RequestStats {
     pub(in crate::dev) sent: u64,
     pub(in crate::dev) acknowledged: u64,
     pub(in crate::dev) failed: u64,
@@ -31,8 +28,7 @@ pub(in crate::dev) struct Gap {
     pub(in crate::dev) length: Duration,
 }
 
-impl Load {
-    /// Records an acknowledged write.
+impl RequestStats {
     pub(super) fn acknowledge(&mut self, at: MonotonicTime) {
         self.acknowledged += 1;
         if let Some(last) = self.last_acknowledged {
@@ -60,7 +56,7 @@ impl Load {
     }
 
     /// The longest gap that ended after `since` and began no later than `until`.
-    pub(super) fn longest(&self, since: MonotonicTime, until: MonotonicTime) -> Option<Gap> {
+    pub(super) fn longest_gap(&self, since: MonotonicTime, until: MonotonicTime) -> Option<Gap> {
         let after = self.gaps.partition_point(|gap| gap.end <= since);
         let later = self.gaps.partition_point(|gap| gap.end <= until);
         // The first gap that ends after `until` began before it, so it counts too.
@@ -77,7 +73,7 @@ mod tests {
 
     #[test]
     fn longest_gap_is_chosen_among_those_that_overlap_the_range() {
-        let mut load = Load::default();
+        let mut load = RequestStats::default();
         for at in [100, 105, 400, 405, 460, 465] {
             load.acknowledge(ms(at));
         }
@@ -102,7 +98,7 @@ mod tests {
         ];
         for (name, since, until, want) in cases {
             let found = load
-                .longest(ms(since), ms(until))
+                .longest_gap(ms(since), ms(until))
                 .map(|gap| (gap.end, gap.length));
             let want = want.map(|(end, length)| (ms(end), Duration::from_millis(length)));
             assert_eq!(found, want, "{name}");
@@ -110,11 +106,11 @@ mod tests {
     }
 
     #[test]
-    fn gaps_are_bounded_and_counted() {
-        let mut load = Load {
+    fn old_gaps_are_evicted_while_counters_and_rate_stay_correct() {
+        let mut load = RequestStats {
             sent: 10_001,
             failed: 1,
-            ..Load::default()
+            ..RequestStats::default()
         };
         for at in 0..10_000 {
             load.acknowledge(ms(at * 5));

@@ -18,22 +18,20 @@ use super::event::{Action, Event, LeaderTerm, RunState, Session, Stage, Tone};
 use super::monotonic_time::MonotonicTime;
 
 pub(super) use failover::Failover;
-pub(super) use load::Load;
+pub(super) use load::RequestStats;
 pub(super) use replica::{Replica, ReplicaInfo};
 pub(super) use workers::Workers;
 
 use failover::Election;
 
-/// How many messages are kept for the screen.
 const MESSAGES_MAX: usize = 64;
 /// The shortest time between two messages about failed requests.
 const FAILURE_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// A user's action counts as the cause of a leader change for this long.
 const CAUSE_WINDOW: Duration = Duration::from_secs(120);
-/// The window for a leadership transfer. It is shorter, because the transfer may have been rejected.
+/// Replaces [`CAUSE_WINDOW`] for a leadership transfer. It is shorter, because a transfer may be rejected.
 const TRANSFER_CAUSE_WINDOW: Duration = Duration::from_secs(15);
 
-/// A message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) at: MonotonicTime,
@@ -41,12 +39,10 @@ pub(super) struct Message {
     pub(super) text: String,
 }
 
-/// Values that are fixed at startup.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) started_at: MonotonicTime,
     pub(super) profile: String,
-    /// Where data and logs are.
     pub(super) directory: String,
     pub(super) workers: usize,
 }
@@ -59,11 +55,9 @@ pub(super) struct State {
     pub(super) replicas: Vec<Replica>,
     /// The leader, and when it became known.
     pub(super) leader: Option<(LeaderTerm, MonotonicTime)>,
-    /// Since when there has been no leader.
-    pub(super) leaderless: Option<MonotonicTime>,
-    pub(super) load: Load,
+    pub(super) leaderless_since: Option<MonotonicTime>,
+    pub(super) load: RequestStats,
     pub(super) workers: Workers,
-    /// The last leader change.
     pub(super) failover: Option<Failover>,
     /// The number of leader changes so far.
     pub(super) failovers: u64,
@@ -89,8 +83,8 @@ impl State {
             settings,
             replicas: Vec::new(),
             leader: None,
-            leaderless: None,
-            load: Load::default(),
+            leaderless_since: None,
+            load: RequestStats::default(),
             failover: None,
             failovers: 0,
             stage: Stage::Starting("starting".to_owned()),
@@ -107,12 +101,10 @@ impl State {
         self.replicas = replicas.into_iter().map(Replica::new).collect();
     }
 
-    /// Takes the messages that were added since the last call.
     pub(super) fn take_unprinted(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.unprinted)
     }
 
-    /// The index of the replica that `target` refers to.
     pub(super) fn index_of(&self, target: &Target) -> Result<usize, String> {
         match target {
             Target::Selected => Ok(self.selected),
@@ -142,7 +134,6 @@ impl State {
         }
     }
 
-    /// Selects the replica at `index`, if there is one.
     pub(super) fn select(&mut self, index: usize) {
         if index < self.replicas.len() {
             self.selected = index;
@@ -170,7 +161,6 @@ impl State {
         replica.map_or_else(|| format!("node {node}"), |replica| replica.info.name.clone())
     }
 
-    /// Applies an event that happened at `at`.
     pub(super) fn apply(&mut self, at: MonotonicTime, event: Event) {
         self.now = self.now.max(at);
         match event {
@@ -206,7 +196,7 @@ impl State {
             }
             Event::Tick => {}
         }
-        self.settle();
+        self.update_failover();
     }
 
     fn add_message(&mut self, at: MonotonicTime, tone: Tone, text: impl Into<String>) {
@@ -234,7 +224,7 @@ impl State {
             && !matches!(replica.run_state, RunState::Running | RunState::Paused);
         let message = match &run_state {
             RunState::Running if has_started => {
-                replica.announced = false;
+                replica.has_joined = false;
                 replica.starts += 1;
                 Some((
                     Tone::Dim,
@@ -286,8 +276,8 @@ impl State {
             status.role(),
             v1::Role::Leader | v1::Role::Follower | v1::Role::Learner
         );
-        if is_participating && !replica.announced && replica.run_state == RunState::Running {
-            replica.announced = true;
+        if is_participating && !replica.has_joined && replica.run_state == RunState::Running {
+            replica.has_joined = true;
             if replica.starts > 1 {
                 let role = replica::role_name(status.role());
                 messages.push((Tone::Good, format!("replica {name} is back as {role}")));
@@ -298,11 +288,11 @@ impl State {
         let claimed = (status.role() == v1::Role::Leader).then_some(LeaderTerm { node, term });
         if let Some(change) = &status.last_leader_change
             && let Some(failover) = &mut self.failover
-            && failover.settled.is_none()
+            && failover.finalized_at.is_none()
             && (failover.to.node, failover.to.term) == (node, change.term)
             && change.node_id == node
         {
-            failover.election = Some(Election::read(change));
+            failover.election = Some(Election::from_proto(change));
         }
         replica.status = Some((at, status));
         for (tone, text) in messages {
@@ -317,14 +307,14 @@ impl State {
     fn on_leader(&mut self, at: MonotonicTime, leader: Option<LeaderTerm>) {
         let Some(new) = leader else {
             if self.leader.take().is_some() {
-                self.leaderless = Some(at);
+                self.leaderless_since = Some(at);
                 if self.stage != Stage::Stopping {
                     self.add_message(at, Tone::Warn, "no leader");
                 }
             }
             return;
         };
-        self.leaderless = None;
+        self.leaderless_since = None;
         if self.leader.is_some_and(|(known, _)| known == new) {
             return;
         }
@@ -350,14 +340,14 @@ impl State {
 
     fn on_leader_change(&mut self, at: MonotonicTime, last: LeaderTerm, new: LeaderTerm) {
         if let Some(mut previous) = self.failover.take() {
-            if previous.settled.is_none() {
+            if previous.finalized_at.is_none() {
                 previous.supersede(at, &self.load);
                 self.report_failover(&previous);
             }
             self.failover = Some(previous);
         }
-        let earlier = self.failover.as_ref().and_then(|failover| failover.settled);
-        let explains = |(acted_at, node, action): &(MonotonicTime, u64, Action)| {
+        let previous_finalized_at = self.failover.as_ref().and_then(|failover| failover.finalized_at);
+        let is_cause = |(acted_at, node, action): &(MonotonicTime, u64, Action)| {
             let window = if *action == Action::Transfer {
                 TRANSFER_CAUSE_WINDOW
             } else {
@@ -367,9 +357,9 @@ impl State {
         };
         let cause = self
             .action
-            .take_if(|action| explains(action))
+            .take_if(|action| is_cause(action))
             .map(|(acted_at, _, action)| (acted_at, action));
-        let mut failover = Failover::new(last.node, new, at, cause, earlier);
+        let mut failover = Failover::new(last.node, new, at, cause, previous_finalized_at);
         failover.fenced_before = self.workers.fenced;
         self.failover = Some(failover);
         self.failovers += 1;
@@ -433,15 +423,15 @@ impl State {
         }
     }
 
-    /// Finalizes and reports the last failover, once its figures are complete.
-    fn settle(&mut self) {
+    /// Finalizes and reports the last failover, once its measurements are complete.
+    fn update_failover(&mut self) {
         let Some(mut failover) = self.failover.take() else {
             return;
         };
-        if failover.settle(self.now, &self.load) {
+        if failover.try_finalize(self.now, &self.load) {
             self.report_failover(&failover);
         }
-        if failover.settled.is_none() {
+        if failover.finalized_at.is_none() {
             failover.fenced = self.workers.fenced - failover.fenced_before;
         }
         self.failover = Some(failover);
@@ -454,7 +444,7 @@ impl State {
             "failover {from} -> {to}, term {}, {}: {}",
             failover.to.term,
             failover.reason(),
-            failover.waited()
+            failover.client_wait()
         );
         let steps = failover.steps();
         if !steps.is_empty() {

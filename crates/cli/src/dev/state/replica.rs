@@ -1,4 +1,4 @@
-//! One replica: the state of its process, and its latest status.
+//! What `quorate dev` knows of one replica: the state of its process, and its latest status.
 
 use std::time::Duration;
 
@@ -10,31 +10,27 @@ use crate::dev::monotonic_time::MonotonicTime;
 /// A status older than this is stale.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(1_500);
 
-/// The identity and addresses of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::dev) struct ReplicaInfo {
     pub(in crate::dev) node: u64,
     pub(in crate::dev) name: String,
     /// `host:port` for clients.
     pub(in crate::dev) client_address: String,
-    /// `host:port` of its console.
+    /// `host:port` of its web console.
     pub(in crate::dev) http_address: String,
     /// The path of its log file.
     pub(in crate::dev) log: String,
 }
 
-/// What is known of one replica.
 #[derive(Debug)]
 pub(in crate::dev) struct Replica {
     pub(in crate::dev) info: ReplicaInfo,
     pub(in crate::dev) run_state: RunState,
-    /// The process id, if the process exists.
     pub(in crate::dev) pid: Option<u32>,
     /// The latest status, and when it arrived.
     pub(in crate::dev) status: Option<(MonotonicTime, Box<v1::StatusResponse>)>,
     /// The current process has been seen as a leader, follower or learner.
-    pub(super) announced: bool,
-    /// How many times the process has been started.
+    pub(super) has_joined: bool,
     pub(super) starts: u64,
 }
 
@@ -45,7 +41,7 @@ impl Replica {
             run_state: RunState::NotStarted,
             pid: None,
             status: None,
-            announced: false,
+            has_joined: false,
             starts: 0,
         }
     }

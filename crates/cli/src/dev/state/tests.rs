@@ -1,4 +1,4 @@
-//! Tests that feed sequences of events to the state.
+//! Tests how events change the state of `quorate dev`, and which messages they produce.
 
 use super::*;
 use crate::dev::example::{action_event, leader_event, ms, process_event, status_event, worker_event};
@@ -64,7 +64,7 @@ fn status_after_election(node: u64, term: u64) -> Event {
 }
 
 #[test]
-fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
+fn killing_the_leader_reports_each_step_and_the_pause_in_writes() {
     let mut state = cluster(0);
     for at in [980, 990, 999] {
         state.apply(ms(at), Event::WriteSent);
@@ -104,7 +104,7 @@ fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
 }
 
 #[test]
-fn report_of_another_election_is_ignored() {
+fn election_report_with_another_term_or_leader_is_ignored() {
     let mut state = cluster(0);
     state.apply(ms(1_010), leader_event(3, 2));
     for event in [status_after_election(3, 1), status_after_election(2, 2)] {
@@ -120,7 +120,7 @@ fn report_of_another_election_is_ignored() {
 }
 
 #[test]
-fn superseded_failover_is_reported_before_the_next_leader() {
+fn unfinished_failover_is_reported_when_the_leader_changes_again() {
     let written = "clients waited 20.0 ms between two acknowledged writes";
     let cases = [
         (None, true, format!("reason unknown: {written}")),
@@ -132,7 +132,7 @@ fn superseded_failover_is_reported_before_the_next_leader() {
         (
             Some(Action::Transfer),
             false,
-            "transfer: clients waited past another leader change".to_owned(),
+            "transfer: the leader changed again before writes resumed".to_owned(),
         ),
     ];
     for (action, is_written, want) in cases {
@@ -184,10 +184,10 @@ fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
         ),
         ("the kill was long ago", 0, Action::Kill, 500_000, None),
     ];
-    for (name, replica, action, later, want) in cases {
+    for (name, replica, action, elected_at, want) in cases {
         let mut state = cluster(0);
         state.apply(ms(1_000), action_event(replica, action));
-        state.apply(ms(later), leader_event(3, 2));
+        state.apply(ms(elected_at), leader_event(3, 2));
         let cause = state.failover.as_ref().and_then(|failover| failover.cause);
         assert_eq!(cause.map(|(_, action)| action), want, "{name}");
     }
@@ -221,7 +221,7 @@ fn status_restores_a_leader_that_kept_its_term() {
         ms(10),
         process_event(0, None, RunState::Exited("exit status: 0".to_owned())),
     );
-    let leads = |term| {
+    let leader_status = |term| {
         let topology = Some(v1::Topology {
             term,
             ..Default::default()
@@ -233,9 +233,9 @@ fn status_restores_a_leader_that_kept_its_term() {
         };
         status_event(0, response)
     };
-    state.apply(ms(20), leads(7));
+    state.apply(ms(20), leader_status(7));
     assert_eq!(state.leader, None, "only the client reports a new term");
-    state.apply(ms(30), leads(1));
+    state.apply(ms(30), leader_status(1));
     let want = [
         "replica a exited: exit status: 0",
         "no leader",

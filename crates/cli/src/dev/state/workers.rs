@@ -3,7 +3,6 @@
 use crate::dev::event::{AssignmentCounts, Session};
 use crate::dev::workload::workers::name;
 
-/// The state of every worker, by index.
 #[derive(Debug, Default)]
 pub(in crate::dev) struct Workers {
     workers: Vec<(Session, AssignmentCounts)>,
@@ -13,7 +12,6 @@ pub(in crate::dev) struct Workers {
     any_unready: bool,
 }
 
-/// How many sessions are in which state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::dev) struct Counts {
     pub(in crate::dev) connecting: usize,
@@ -34,10 +32,10 @@ impl Workers {
 
     /// Records a session's state. Returns true if this makes all workers ready.
     pub(super) fn set_session(&mut self, number: usize, session: Session) -> bool {
-        let Some((known, _)) = self.workers.get_mut(number) else {
+        let Some((stored, _)) = self.workers.get_mut(number) else {
             return false;
         };
-        *known = session;
+        *stored = session;
         if session == Session::Fenced {
             self.fenced += 1;
         }
@@ -48,8 +46,8 @@ impl Workers {
     }
 
     pub(super) fn set_assignments(&mut self, number: usize, held: AssignmentCounts) {
-        if let Some((_, known)) = self.workers.get_mut(number) {
-            *known = held;
+        if let Some((_, stored)) = self.workers.get_mut(number) {
+            *stored = held;
         }
     }
 
@@ -70,7 +68,6 @@ impl Workers {
         self.workers.len()
     }
 
-    /// The index of the worker with this name.
     pub(in crate::dev) fn named(&self, text: &str) -> Option<usize> {
         (0..self.len()).find(|number| name(*number).to_string() == text)
     }
@@ -85,7 +82,7 @@ impl Workers {
     }
 
     /// The name and assignment counts of every worker except the proxies, sorted by kind and number.
-    pub(in crate::dev) fn held(&self) -> Vec<(String, AssignmentCounts)> {
+    pub(in crate::dev) fn assignment_counts(&self) -> Vec<(String, AssignmentCounts)> {
         let mut names: Vec<_> = self
             .workers
             .iter()
@@ -145,7 +142,11 @@ mod tests {
         workers.set_assignments(6, channels(3));
         workers.set_assignments(9, channels(9));
         assert_eq!((workers.busiest(), workers.named("data-2")), (Some(2), Some(6)));
-        let names: Vec<_> = workers.held().into_iter().map(|(name, _)| name).collect();
+        let names: Vec<_> = workers
+            .assignment_counts()
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect();
         assert_eq!(names, ["data-1", "data-2", "index-1", "query-1", "query-2"]);
     }
 }

@@ -1,11 +1,12 @@
-//! The demo catalog. Creating it is idempotent, so a cluster can be resumed from its directory.
+//! Creates the demo database and collections of `quorate dev`. This is idempotent, so a cluster can be
+//! restarted from its directory.
 
 use quorate_client::{Client, Error, v1};
 
 pub(in crate::dev) const DATABASE: &str = "demo";
-/// The alias of [`COLLECTION`] that the read and write loads use.
+/// The alias of [`COLLECTION`] that the read and write workloads use.
 pub(in crate::dev) const ALIAS: &str = "news";
-/// The collection in which the write load creates and drops partitions.
+/// The collection in which the write workload creates and drops partitions.
 pub(in crate::dev) const COLLECTION: &str = "articles";
 
 struct DemoCollection {
@@ -91,7 +92,6 @@ pub(in crate::dev) async fn create(client: &Client) -> Result<String, Error> {
     ))
 }
 
-/// Treats an "already exists" rejection as success.
 pub(super) fn ignore_already_exists<T>(result: Result<T, Error>) -> Result<(), Error> {
     use v1::Reason;
     match result {

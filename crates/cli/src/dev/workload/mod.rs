@@ -1,6 +1,6 @@
-//! The simulated load: a catalog, workers with sessions, writes and reads.
+//! The workload of `quorate dev`: a catalog, workers with sessions, writes and reads.
 //!
-//! The load is light enough for a laptop. `quorate bench` measures a cluster's limits.
+//! The workload is light enough for a laptop. `quorate bench` measures a cluster's limits.
 
 pub(super) mod catalog;
 pub(super) mod reads;

@@ -1,4 +1,4 @@
-//! The read load: linearizable reads, one at a time.
+//! The read workload of `quorate dev`: linearizable reads, one at a time.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Simulates inserts into the demo collections, so that there are segments to index and serve.
 //!
-//! Like a proxy, it reserves space for rows in segments; no actual rows exist. It flushes periodically, and
-//! drops the oldest segments to keep their number bounded.
+//! Like a Milvus proxy, it reserves space for rows in segments; no actual rows exist. It flushes
+//! periodically, and drops the oldest segments to keep their number bounded.
 
 use std::time::Duration;
 
@@ -17,13 +17,11 @@ use crate::dev::poll::{Events, emit};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// One collection is flushed after this many batches.
 const FLUSH_EVERY: usize = 10;
-/// Rows per batch.
-const ROWS: u64 = 20_000;
+const ROWS_PER_BATCH: u64 = 20_000;
 /// The most flushed segments per collection. Older ones are dropped.
 const SEGMENTS_MAX: usize = 12;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A collection to write to.
 struct InsertTarget {
     id: u64,
     shards: u32,
@@ -98,7 +96,7 @@ async fn prepare(client: &Client) -> Result<Vec<InsertTarget>, Error> {
         targets.push(InsertTarget {
             id: described.id,
             shards: u32::try_from(described.shards.len()).unwrap_or(1).max(1),
-            // Use only the first two partitions, because the write load creates and drops later ones.
+            // Use only the first two partitions, because the write workload creates and drops later ones.
             partitions: partitions.take(2).try_collect().await?,
         });
     }
@@ -109,15 +107,15 @@ async fn prepare(client: &Client) -> Result<Vec<InsertTarget>, Error> {
 async fn insert_batch(client: &Client, target: &InsertTarget) -> Result<(), Error> {
     let random = entropy::random_u64();
     let index = usize::try_from(random >> 32).unwrap_or_default() % target.partitions.len().max(1);
-    let wanted = v1::WantedRows {
+    let reservation = v1::WantedRows {
         collection_id: target.id,
         partition_id: target.partitions.get(index).copied().unwrap_or_default(),
         shard: (random as u32) % target.shards,
-        rows: ROWS,
+        rows: ROWS_PER_BATCH,
     };
     let request = v1::AssignSegmentRequest {
         request: None,
-        wanted: vec![wanted],
+        wanted: vec![reservation],
     };
     client.data().assign_segment(request).await.map(drop)
 }
@@ -135,13 +133,13 @@ async fn flush_and_trim(client: &Client, target: &InsertTarget) -> Result<(), Er
         ..Default::default()
     };
     let flushed: Vec<v1::Segment> = client.data().list_segments_all(list).try_collect().await?;
-    let old = flushed.len().saturating_sub(SEGMENTS_MAX);
-    if old == 0 {
+    let excess = flushed.len().saturating_sub(SEGMENTS_MAX);
+    if excess == 0 {
         return Ok(());
     }
     let drop_old = v1::DropSegmentsRequest {
         collection_id: target.id,
-        segment_ids: flushed.iter().take(old).map(|segment| segment.id).collect(),
+        segment_ids: flushed.iter().take(excess).map(|segment| segment.id).collect(),
         request: None,
     };
     client.data().drop_segments(drop_old).await.map(drop)

@@ -20,7 +20,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const RESTART_DELAY: Duration = Duration::from_secs(8);
 /// How long a session may take to open.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a session may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a worker's assignments are counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,7 +31,6 @@ const KINDS: [v1::WorkerKind; 4] = [
     v1::WorkerKind::IndexNode,
 ];
 
-/// The name of the worker at index `number`.
 pub(in crate::dev) fn name(number: usize) -> Name {
     Name::with_default_prefix(KINDS[number % KINDS.len()], number / KINDS.len() + 1)
 }
@@ -45,14 +43,12 @@ pub(in crate::dev) struct Control {
     pub(in crate::dev) kills: Vec<u64>,
 }
 
-/// One worker's receiver of [`Control`].
 struct ControlReceiver {
     number: usize,
     kills_seen: u64,
     control: watch::Receiver<Control>,
 }
 
-/// Why a worker stopped.
 enum StopReason {
     Shutdown,
     Killed,
@@ -63,7 +59,6 @@ enum StopReason {
 }
 
 impl ControlReceiver {
-    /// Waits until the worker is shut down or killed.
     async fn stop_requested(&mut self) -> StopReason {
         let (number, kills_seen) = (self.number, self.kills_seen);
         let kills = |control: &Control| control.kills.get(number).copied().unwrap_or_default();
@@ -141,7 +136,7 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
     let number = receiver.number;
     let epoch = worker.session().epoch().0;
     let mut states = worker.state();
-    let mut known = AssignmentCounts::default();
+    let mut last_reported = AssignmentCounts::default();
     let mut ticker = interval(POLL_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     states.mark_changed();
@@ -159,22 +154,22 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
             }
             _ = ticker.tick() => {
                 let held = count_assignments(&worker);
-                if held == known {
+                if held == last_reported {
                     continue;
                 }
-                known = held;
+                last_reported = held;
                 Event::Assignments { number, held }
             }
             reason = receiver.stop_requested() => {
                 if matches!(reason, StopReason::Shutdown) {
-                    // Without a leader the session expires by itself.
+                    // Closing times out if there is no leader. The session then expires by itself.
                     let _ = timeout(CLOSE_TIMEOUT, worker.close()).await;
                 }
                 // A killed worker is dropped without closing its session, which the cluster sees as a crash.
                 return reason;
             }
         };
-        let is_over = matches!(
+        let is_fenced = matches!(
             event,
             Event::Worker {
                 session: Session::Fenced,
@@ -184,7 +179,7 @@ async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events
         if !emit(events, event).await {
             return StopReason::EventsClosed;
         }
-        if is_over {
+        if is_fenced {
             return StopReason::Fenced;
         }
     }

@@ -1,5 +1,5 @@
-//! The write load: one write every few milliseconds, without waiting for earlier responses. A failover then
-//! appears as clients see it: a gap without acknowledgements, followed by a burst.
+//! The write workload of `quorate dev`: one write every few milliseconds, without waiting for earlier
+//! responses. A failover then shows as a gap without acknowledgements, followed by a burst.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ async fn write(client: Client, number: u64) -> (MonotonicTime, Event) {
     (MonotonicTime::now(), event)
 }
 
-/// The kinds of write. None makes the state grow, so the load can run for days.
+/// The kinds of write. None makes the state grow, so the workload can run for days.
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
     AllocId,

@@ -1,4 +1,5 @@
-//! `quorate run --from-keepalived`: translates a keepalived.conf to TOML, and reports each omitted line.
+//! `quorate run --from-keepalived`: translates a keepalived.conf to a TOML file for `quorate run --config`,
+//! and reports each omitted line. Each VRRP instance becomes a role: a service with one elected active host.
 
 mod role;
 mod syntax;
@@ -9,7 +10,7 @@ use std::path::Path;
 
 use quorate_supervisor::Vip;
 
-use self::role::{Role, Tracked};
+use self::role::{HealthCheck, Role};
 use self::syntax::Statement;
 use super::file;
 use crate::exit::Failure;
@@ -43,8 +44,8 @@ pub(super) fn print(path: &Path) -> Result<(), Failure> {
 
 #[derive(Default)]
 struct Translator {
-    scripts: BTreeMap<String, Tracked>,
-    /// Warnings, by line number. They quote only keywords, because a value may be a password.
+    scripts: BTreeMap<String, HealthCheck>,
+    /// Warnings, by line number. A skipped statement is named only by its keyword: it may contain a password.
     notes: BTreeSet<(usize, String)>,
 }
 
@@ -97,7 +98,7 @@ impl Translator {
     }
 
     fn script(&mut self, name: &str, script: &Statement) {
-        let mut tracked = Tracked::new(String::new());
+        let mut tracked = HealthCheck::new(String::new());
         let count = |text: &str| text.parse().ok().filter(|count: &u32| *count > 0);
         let period = |text: &str| millis(text).filter(|millis| *millis > 0);
         for statement in &script.block {
@@ -165,7 +166,8 @@ impl Translator {
         role
     }
 
-    /// Translates addresses, tracking and hooks. `owner` is the first two arguments of a `notify` script.
+    /// Translates a statement about addresses, tracking or hooks. `owner` is `INSTANCE name` or `GROUP name`,
+    /// which keepalived passes to a `notify` script as its first two arguments.
     fn translate_clause(&mut self, statement: &Statement, owner: &str, role: &mut Role) {
         let state = STATES.iter().find(|(_, keyword)| *keyword == statement.keyword());
         match (&statement.words()[..], state) {
@@ -229,7 +231,9 @@ impl Translator {
         let name = entry.keyword();
         let tracked = match keyword {
             "track_script" => self.scripts.get(name).cloned(),
-            _ => Some(Tracked::new(format!("grep -qsx 1 /sys/class/net/{name}/carrier"))),
+            _ => Some(HealthCheck::new(format!(
+                "grep -qsx 1 /sys/class/net/{name}/carrier"
+            ))),
         };
         let Some(mut tracked) = tracked else {
             return self.note(
@@ -292,7 +296,7 @@ impl Translator {
     }
 }
 
-/// keepalived's times are seconds, and may have a fraction.
+/// Converts a keepalived time, in possibly fractional seconds, to milliseconds.
 fn millis(seconds: &str) -> Option<u64> {
     let seconds: f64 = seconds.parse().ok()?;
     (0.0..=DAY_SECONDS)

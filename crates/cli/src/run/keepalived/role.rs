@@ -1,20 +1,20 @@
-//! A translated `vrrp_instance`, and its table in the file of `--config`.
+//! Formats a keepalived `vrrp_instance` as a `[roles.NAME]` table for `quorate run --config`.
 
 use quorate_supervisor::Vip;
 
-/// A tracked script or interface.
+/// A tracked script or interface. `fall` and `rise` count consecutive failures and successes.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Tracked {
+pub(super) struct HealthCheck {
     pub(super) command: String,
     pub(super) interval_ms: u64,
     pub(super) timeout_ms: Option<u64>,
     pub(super) fall: u32,
     pub(super) rise: u32,
-    /// Added to the priority while the check passes if it is positive, and while it fails if it is negative.
+    /// A positive weight raises the priority while the check passes; a negative one lowers it while it fails.
     pub(super) weight: i16,
 }
 
-impl Tracked {
+impl HealthCheck {
     /// Creates a check with keepalived's defaults.
     pub(super) fn new(command: String) -> Self {
         Self {
@@ -40,7 +40,7 @@ pub(super) struct Role {
     pub(super) is_preempting: bool,
     pub(super) preempt_delay_ms: u64,
     pub(super) ttl_ms: u64,
-    pub(super) tracked: Vec<Tracked>,
+    pub(super) tracked: Vec<HealthCheck>,
     /// Shell commands, each with the keepalived state that it runs in.
     pub(super) hooks: Vec<(&'static str, String)>,
 }
@@ -56,6 +56,7 @@ impl Role {
 
     pub(super) fn to_toml(&self) -> String {
         let table = format!("roles.{}", quoted(&self.name()));
+        // Quorate's weights only lower the priority on failure, so add the positive weights in advance.
         let bonus: i64 = self
             .tracked
             .iter()
@@ -120,7 +121,7 @@ fn duration(millis: u64) -> String {
     }
 }
 
-/// A JSON string is also a TOML string.
+/// Quotes `text` for TOML. It uses the JSON encoder, because a JSON string is also a TOML string.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

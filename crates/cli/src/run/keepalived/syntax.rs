@@ -2,7 +2,7 @@
 
 use std::mem;
 
-/// Deeper braces are skipped. keepalived's own blocks are far less deep.
+/// Braces nested deeper than this are ignored. Real configurations nest far less.
 const DEPTH_MAX: usize = 16;
 
 /// The words of one line, and the block that follows them.
