@@ -439,7 +439,9 @@ fn task_failure(error: &tokio::task::JoinError) -> Failure {
 
 fn dir_failure(error: ClusterDirError) -> Failure {
     match error {
-        ClusterDirError::Foreign(_) | ClusterDirError::Size { .. } => Failure::Usage(error.to_string()),
+        ClusterDirError::HasOtherFiles(_) | ClusterDirError::ReplicaCountMismatch { .. } => {
+            Failure::Usage(error.to_string())
+        }
         ClusterDirError::InUse(_) | ClusterDirError::Io { .. } => Failure::Failed(error.to_string()),
     }
 }
