@@ -75,7 +75,6 @@ impl WorkerSelector {
     }
 }
 
-/// Builds a selector for the worker with this name and, if given, this kind.
 pub(crate) fn worker_by_name(name: &str, kind: Option<Kind>) -> v1::WhichWorker {
     let kind = kind.map_or(v1::WorkerKind::Unspecified, v1::WorkerKind::from);
     v1::WhichWorker {
@@ -85,7 +84,7 @@ pub(crate) fn worker_by_name(name: &str, kind: Option<Kind>) -> v1::WhichWorker 
     }
 }
 
-/// A worker, as JSON.
+/// A worker, as JSON. `loads` has the count and total weight of its assignments of each kind.
 #[derive(Debug, Serialize)]
 struct View {
     worker_id: u64,
@@ -111,7 +110,7 @@ json_view! {
         work: WorkId = WorkId::of(&assignment.work.unwrap_or_default()),
         state: &'static str = match assignment {
             v1::WorkAssignment { release: true, .. } => "leaving",
-            v1::WorkAssignment { held: true, .. } => "held",
+            v1::WorkAssignment { held: true, .. } => "held", // Confirmed by the worker.
             _ => "given", // Assigned, but not yet confirmed by the worker.
         },
     }
@@ -119,7 +118,7 @@ json_view! {
 
 /// The JSON output of `drain` and `resume`.
 #[derive(Debug, Serialize)]
-struct Changed {
+struct DrainResult {
     worker_id: u64,
     draining: bool,
 }
@@ -141,7 +140,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     arguments.connection.run(run).await
 }
 
-/// Drains a worker. With a `deadline`, waits until it has no assignments.
+/// Starts draining a worker. With a `deadline`, waits until the worker has no assignments.
 async fn drain(
     client: &Client,
     output: &Output,
@@ -165,7 +164,7 @@ async fn drain(
         progress = "is drained";
     }
     let draining = true;
-    output.result(&Changed { worker_id, draining }, || {
+    output.result(&DrainResult { worker_id, draining }, || {
         format!(
             "{} {progress} and receives no new assignments\n",
             plain(&selector.name)
@@ -226,7 +225,7 @@ async fn resume(client: &Client, output: &Output, selector: &WorkerSelector) -> 
     let worker = Some(selector.to_proto());
     let resumed = client.workers().resume(v1::ResumeRequest { worker }).await?;
     let (worker_id, draining) = (resumed.worker_id, false);
-    output.result(&Changed { worker_id, draining }, || {
+    output.result(&DrainResult { worker_id, draining }, || {
         format!("{} receives assignments again\n", plain(&selector.name))
     })
 }

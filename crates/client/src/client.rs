@@ -81,7 +81,7 @@ impl Client {
         self.handle.ready().await
     }
 
-    /// Returns a handle for catalog writes and linearizable reads.
+    /// Returns a handle for catalog writes and linearizable reads, as in Milvus' RootCoord.
     #[must_use]
     pub fn root(&self) -> Root {
         Root::new(self.handle.clone())
@@ -145,7 +145,7 @@ impl Client {
         Snapshots::new(self.handle.clone())
     }
 
-    /// Returns a handle for role elections.
+    /// Returns a handle for role elections, which choose the one active instance of an external service.
     #[must_use]
     pub fn roles(&self) -> Roles {
         Roles::new(self.handle.clone())

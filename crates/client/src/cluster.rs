@@ -62,7 +62,7 @@ impl Cluster {
         let before = self.handle.ready().await?;
         let before = (before.term, before.node);
         loop {
-            let lost = match self.request_transfer(options, to).await {
+            let no_response = match self.request_transfer(options, to).await {
                 Err(
                     error @ Error::Unavailable {
                         outcome: Outcome::Unknown,
@@ -71,13 +71,13 @@ impl Cluster {
                 ) => error,
                 result => return result,
             };
-            let now = self.leader_since(before, to.is_some(), &options).await;
-            match now {
+            let current = self.leader_since(before, to.is_some(), &options).await;
+            match current {
                 Some(leader) if (leader.term, leader.node) > before => return Ok(leader),
                 Some(_) if Instant::now() + TRANSFER_RETRY_AFTER < options.deadline() => {
                     sleep(TRANSFER_RETRY_AFTER).await
                 }
-                _ => return Err(lost),
+                _ => return Err(no_response),
             }
         }
     }
@@ -107,8 +107,8 @@ impl Cluster {
         Ok(response.members)
     }
 
-    /// Lets a replica join while authentication is on; it does nothing otherwise. Needs the root role. To
-    /// undo this, remove its node id with [`Self::change_members`].
+    /// Authorizes a new replica to join a cluster that has authentication enabled; does nothing on other
+    /// clusters. Needs the root role. To undo this, remove its node id with [`Self::change_members`].
     pub async fn add_pending_member(&self, member: v1::AddPendingMemberRequest) -> Result<(), Error> {
         let call = self.handle.read("/quorate.v1.PendingMembers/Add", member);
         let _: v1::AddPendingMemberResponse = call.await?;

@@ -12,11 +12,10 @@ use crate::login::Login;
 use crate::request_ids::RequestIds;
 use crate::topology::{Topology, closed, maintain_connections};
 
-/// The connections, request ids and background tasks of one client.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) topology: Arc<Topology>,
-    pub(crate) began: Instant,
+    pub(crate) began: Instant, // When the client was created.
     pub(crate) caller: Caller,
     pub(crate) request_ids: RequestIds,
     /// `None` once the client was closed.

@@ -45,11 +45,11 @@ impl Credentials {
         }
     }
 
-    /// Parses `name:password`, or `name` together with a file that holds the password. The password may contain
-    /// colons. A byte order mark and line endings at the end of the file are not part of it. A client reads the
-    /// file again when the cluster rejects the password. Fails with [`Error::Invalid`] if the name or the
-    /// password is missing, the password is given twice, or the file cannot be read. The message never contains
-    /// the password.
+    /// Parses `name:password`, or `name` together with a file that holds the password. The password may
+    /// contain colons. The file's byte order mark and trailing line endings are ignored. A client rereads the
+    /// file when the cluster rejects the password. Fails with [`Error::Invalid`] if the name or password is
+    /// missing, the password is given twice, or the file cannot be read. The message never contains the
+    /// password.
     pub fn parse(user: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let (name, password) = match (user.split_once(':'), password_file) {
             (Some((name, password)), None) => (name, password.to_owned()),
@@ -73,7 +73,7 @@ impl Credentials {
         })
     }
 
-    /// Reads the password file again, and returns whether it holds another password.
+    /// Reads the password file again, and returns whether it holds a different password.
     pub(crate) fn reload(&mut self) -> bool {
         // Opening a pipe for the second time would block.
         let file = self.password_file.as_deref().filter(|file| file.is_file());

@@ -1,4 +1,4 @@
-//! The errors of calls. An error that a retry fixes before the deadline never reaches the caller.
+//! The errors that client calls return.
 
 use std::fmt;
 
@@ -38,7 +38,7 @@ pub enum Error {
     /// The request needs a login or the root role, or the password is wrong. It was not executed.
     #[error("{message}")]
     Denied {
-        /// What is missing.
+        /// The human-readable reason.
         message: String,
     },
     /// The server does not speak the protocol that this client expects: it is another program or an

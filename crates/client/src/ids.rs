@@ -14,7 +14,7 @@ use crate::handle::Handle;
 use crate::range_batcher::{RangeBatcher, RangeSource};
 use crate::write_request::Unary;
 
-/// How long a shared request is retried. Each caller applies its own timeout.
+/// How long a batched request is retried. Each caller in the batch applies its own, shorter timeout.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The `Ids` service: allocates unique ids. Ids are not ordered; a later id may be smaller.
@@ -29,7 +29,7 @@ impl Ids {
         Self { handle, batcher }
     }
 
-    /// Allocates `count` (1 to 1,000,000) consecutive ids through the log, so that retries do not waste ids.
+    /// Allocates `count` (1 to 1,000,000) consecutive ids through the Raft log; a retry gets the same ids.
     /// [`Self::take`] is faster. Fails with [`Error::Refused`] if `count` is out of range. Fails with
     /// [`Error::Unavailable`] if the deadline expires; any ids that were allocated are skipped and never
     /// reused.

@@ -1,4 +1,4 @@
-//! The client's token, and logging in for a new one.
+//! Stores the client's authentication token, and logs in to get a new one.
 //!
 //! A client logs in only after a replica has asked for it. So credentials cost nothing while authentication
 //! is off, and calls that need no login work without a leader.
@@ -19,7 +19,6 @@ use crate::credentials::Credentials;
 /// A rejected password is not sent again for this long, because each try costs the replica a password hash.
 const REJECTION_KEPT_FOR: Duration = Duration::from_secs(1);
 
-/// The login that all calls of a client share.
 #[derive(Debug)]
 pub(crate) struct Login {
     credentials: Mutex<Credentials>,
@@ -49,9 +48,8 @@ impl Login {
         }
     }
 
-    /// Replaces the token `sent`, which a replica rejected, unless another call already has. Returns the
-    /// status with which the rejected attempt ends: one that makes every retry loop send it again, or a final
-    /// one for a wrong password.
+    /// Logs in to replace the rejected token `sent`, unless another call already has. Returns the status that
+    /// the caller's retry loop should see: a retryable status, or a final one if the password is wrong.
     pub(crate) async fn renew(
         &self,
         sent: Option<HeaderValue>,
@@ -79,8 +77,8 @@ impl Login {
             Err(status)
                 if status.code() == Code::InvalidArgument || status.message().starts_with("auth: ") =>
             {
-                // Reload the password file only after a rejection, so that it can be updated before the
-                // cluster is.
+                // Reload the password file only after a rejection, so that an operator can update the file
+                // before changing the password in the cluster.
                 if self.credentials().reload() {
                     return send_again();
                 }

@@ -1,7 +1,6 @@
 //! Expands the method lists that `quorate_api` generates from the protos into methods of the services.
 
-/// Defines one method per RPC. Pass it to `quorate_api::with_methods!` in the `impl` of a type with a
-/// `handle`.
+/// Defines one method per RPC. Pass it to `quorate_api::with_methods!` in a type with a `handle` field.
 macro_rules! methods {
     ($($(#[$doc:meta])* $kind:ident $method:ident $path:literal $request:ident $response:ident;)*) => {$(
         $(#[$doc])*

@@ -76,7 +76,8 @@ mod tests {
 
     use super::*;
 
-    async fn listed(pages: &[(&str, &[u32], &str)]) -> Result<Vec<u32>, Error> {
+    /// Lists mock pages, each given as its token, its rows and the token of the next page.
+    async fn list_all(pages: &[(&str, &[u32], &str)]) -> Result<Vec<u32>, Error> {
         let fetch = |page: v1::Page| {
             let found = pages.iter().find(|(token, ..)| *token == page.token);
             let (_, rows, next) = found.expect("only returned page tokens are requested");
@@ -88,15 +89,15 @@ mod tests {
 
     #[tokio::test]
     async fn rows_of_all_pages_in_order() {
-        let none = listed(&[("", &[], "")]).await.expect("listed");
+        let none = list_all(&[("", &[], "")]).await.expect("the listing succeeds");
         assert!(none.is_empty());
         let pages: &[(&str, &[u32], &str)] = &[("", &[1, 2], "b"), ("b", &[], "c"), ("c", &[3], "")];
-        assert_eq!(listed(pages).await.expect("listed"), [1, 2, 3]);
+        assert_eq!(list_all(pages).await.expect("the listing succeeds"), [1, 2, 3]);
     }
 
     #[tokio::test]
     async fn a_listing_that_repeats_its_page_token_is_an_error() {
         let pages: &[(&str, &[u32], &str)] = &[("", &[1], "b"), ("b", &[2], "b")];
-        assert!(matches!(listed(pages).await, Err(Error::Protocol { .. })));
+        assert!(matches!(list_all(pages).await, Err(Error::Protocol { .. })));
     }
 }

@@ -22,8 +22,7 @@ impl Query {
         Self { handle }
     }
 
-    /// Streams the loaded collections of a database. Each page is linearizable; the listing as a whole is
-    /// not.
+    /// Streams the loaded collections of a database. Each page is linearizable; the whole listing is not.
     pub fn show_load_collections_all(
         &self,
         request: v1::ShowLoadCollectionsRequest,
@@ -31,8 +30,7 @@ impl Query {
         all_pages!(self.show_load_collections(request).collections)
     }
 
-    /// Streams the loaded partitions of a collection. Each page is linearizable; the listing as a whole is
-    /// not.
+    /// Streams the loaded partitions of a collection. Each page is linearizable; the whole listing is not.
     pub fn show_load_partitions_all(
         &self,
         request: v1::ShowLoadPartitionsRequest,
@@ -40,8 +38,7 @@ impl Query {
         all_pages!(self.show_load_partitions(request).partitions)
     }
 
-    /// Streams the segments of a collection replica. Each page is linearizable; the listing as a whole is
-    /// not.
+    /// Streams the segments of a collection replica. Each page is linearizable; the whole listing is not.
     pub fn list_loaded_segments_all(
         &self,
         request: v1::ListLoadedSegmentsRequest,

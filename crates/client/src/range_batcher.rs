@@ -17,10 +17,9 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::topology::closed;
 
-/// With two requests in flight, a caller that just missed one need not wait for its response. More would only
-/// split the callers among smaller requests.
+/// With two requests in flight, a caller that arrives just after a request was sent need not wait for its
+/// response. A higher limit would only split the callers among smaller requests.
 const IN_FLIGHT_MAX: usize = 2;
-/// The capacity of the queue. Further callers wait for space.
 const QUEUED_MAX: usize = 16_384;
 
 /// Allocates ranges from the cluster, one request at a time.
@@ -43,7 +42,7 @@ struct RangeRequest {
 }
 
 impl RangeBatcher {
-    /// Starts the batching task. It calls `source` once for each request that may be in flight.
+    /// Starts the batching task. `source` is called [`IN_FLIGHT_MAX`] times, to create one source per slot.
     pub(crate) fn start<G: RangeSource>(core: &Arc<Core>, source: impl Fn() -> G) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_MAX);
         let sources = std::iter::repeat_with(source).take(IN_FLIGHT_MAX).collect();

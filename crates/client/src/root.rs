@@ -1,4 +1,4 @@
-//! The `Root` service: databases, collections, partitions and aliases.
+//! The `Root` service, like Milvus' RootCoord: databases, collections, partitions and aliases.
 
 use futures_util::Stream;
 use quorate_api::v1;

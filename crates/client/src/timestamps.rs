@@ -98,9 +98,9 @@ impl TimestampSource {
             Failure::Overloaded { retry_after } => self.router.back_off(route, retry_after).await,
             Failure::Lost => self.router.failed(route),
             // `Foreign`: the server lacks the method or sent an undecodable response.
-            Failure::Foreign(_) if !route.is_leader => self.router.failed(route),
-            Failure::Final(error) | Failure::Foreign(error) => return Err(error),
-            Failure::ClientUnknown | Failure::RequestForgotten => {
+            Failure::Protocol(_) if !route.is_leader => self.router.failed(route),
+            Failure::Final(error) | Failure::Protocol(error) => return Err(error),
+            Failure::ClientUnknown | Failure::ResultEvicted => {
                 return Err(Error::protocol(
                     "AllocTimestamp has no request id, but the cluster rejected its request id as unknown",
                 ));

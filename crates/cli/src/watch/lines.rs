@@ -1,4 +1,4 @@
-//! Formats the items of a watch, with one line per event.
+//! Formats the output of `quorate watch` as text or JSON, with one line per event.
 //!
 //! The JSON is stable between releases. It has the resource before and after each change, while the
 //! text only names the resource.
@@ -36,7 +36,7 @@ enum Line {
     },
     /// The initial state is complete. Later events are changes.
     Synced { revision: u64 },
-    /// The reader must discard its state. The current state follows.
+    /// The consumer of the output must discard its state. The full current state follows.
     Reset {},
     /// The watch ends, because changes before the revision `floor` have been compacted.
     Compacted { floor: u64 },

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_fields_of_its_kind_are_set() {
+    fn a_work_id_has_only_the_fields_that_apply_to_its_kind() {
         let work = |kind: v1::WorkKind| v1::Work {
             kind: kind.into(),
             collection_id: 1,
@@ -83,6 +83,7 @@ mod tests {
             replica_id: 0,
             ..work(v1::WorkKind::QuerySegment)
         };
+        // The last column has the replica, shard, segment and index, joined by spaces; absent ids are blank.
         let cases = [
             (
                 work(v1::WorkKind::DataChannel),
@@ -110,7 +111,7 @@ mod tests {
                 "  4 5",
             ),
         ];
-        for (work, label, flag, numbers) in cases {
+        for (work, label, flag, want_ids) in cases {
             let view = WorkId::of(&work);
             assert_eq!((view.label().as_str(), view.flag().as_str()), (label, flag));
             let ids = [
@@ -120,7 +121,7 @@ mod tests {
                 view.index_id,
             ];
             let ids = ids.map(|number| number.map_or_else(String::new, |number| number.to_string()));
-            assert_eq!(ids.join(" ").trim_end(), numbers.trim_end(), "{label}");
+            assert_eq!(ids.join(" ").trim_end(), want_ids.trim_end(), "{label}");
             assert_eq!(view.collection_id, 1);
         }
     }

@@ -1,4 +1,4 @@
-//! Commands against a cluster with authentication enabled.
+//! Tests of `quorate` commands against a cluster with authentication enabled.
 
 use std::time::Duration;
 

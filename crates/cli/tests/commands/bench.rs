@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-fn bench(arguments: &[&str]) -> Output {
+fn bench_failover(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(["bench", "failover"]).args(arguments);
     command.output().expect("the binary runs")
@@ -16,7 +16,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn lines(path: &Path) -> Vec<Value> {
+fn json_lines(path: &Path) -> Vec<Value> {
     let lines = std::fs::read_to_string(path).expect("the file was written");
     lines
         .lines()
@@ -29,7 +29,7 @@ fn one_round_of_each_fault_loses_no_writes() {
     let directory = tempfile::tempdir().expect("a directory");
     let json = directory.path().join("results.json");
     let path = json.display().to_string();
-    let output = bench(&[
+    let output = bench_failover(&[
         "--fault",
         "kill,term",
         "--fault",
@@ -48,7 +48,7 @@ fn one_round_of_each_fault_loses_no_writes() {
     ]);
     let printed = format!("{}\n{}", text(&output.stdout), text(&output.stderr));
     assert_eq!(output.status.code(), Some(0), "{printed}");
-    let lines = lines(&json);
+    let lines = json_lines(&json);
     let faults: Vec<&str> = lines.iter().filter_map(|line| line["fault"].as_str()).collect();
     assert_eq!(
         faults,
@@ -61,6 +61,7 @@ fn one_round_of_each_fault_loses_no_writes() {
             line["gap_ms"]["p50"].as_f64().is_some_and(|gap| gap > 0.0),
             "{line}"
         );
+        // `lost` and `doubled` count the writes that were lost or applied twice.
         for count in ["failed_calls", "lost", "doubled", "unrecovered"] {
             assert_eq!(line[count], 0, "{count}: {line}");
         }
@@ -110,7 +111,6 @@ fn timestamp_benchmark_reports_rates_and_the_failover_gap() {
     );
 }
 
-/// Runs a benchmark, and returns its line of JSON.
 fn run_json(arguments: &[&str]) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.arg("bench").args(arguments).args(["--output", "json"]);
@@ -120,7 +120,7 @@ fn run_json(arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn sessions_outlive_their_leader() {
+fn session_benchmark_resumes_every_session_after_a_failover() {
     let size = ["--sessions", "60", "--connections", "6"];
     let time = ["--keep-alive-ms", "1000", "--seconds", "1"];
     let line = run_json(&[&["sessions"], &size[..], &time[..]].concat());
@@ -129,8 +129,8 @@ fn sessions_outlive_their_leader() {
         (&60.into(), &0.into()),
         "{line}"
     );
-    let steps = line["resumed_per_100_ms"].as_array().expect("steps");
-    let resumed: u64 = steps.iter().filter_map(Value::as_u64).sum();
+    let buckets = line["resumed_per_100_ms"].as_array().expect("a histogram");
+    let resumed: u64 = buckets.iter().filter_map(Value::as_u64).sum();
     assert_eq!(resumed, 60, "{line}");
     assert_eq!(line["cores"].as_array().map(Vec::len), Some(3), "{line}");
 }
@@ -146,6 +146,7 @@ fn small_worker_benchmark_fills_the_cluster_and_fails_over() {
         (&60.into(), &0.into()),
         "{line}"
     );
+    // `left` counts the segments of the worker that the benchmark kills; `wrong` counts failed checks.
     assert!(line["left"].as_u64().is_some_and(|left| left > 0), "{line}");
     // Only check that the figure exists: with so few segments, it is mostly measurement noise.
     assert!(line["bytes_per_segment"].is_u64(), "{line}");
@@ -171,7 +172,7 @@ fn invalid_options_are_rejected_with_exit_code_2() {
         (&["--json", &missing], "cannot write --json"),
     ];
     for (arguments, want) in cases {
-        let output = bench(arguments);
+        let output = bench_failover(arguments);
         let printed = text(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {printed}");
         assert!(printed.contains(want), "{arguments:?}: {printed}");

@@ -153,7 +153,6 @@ async fn databases_partitions_and_aliases() {
     }
     let rejected = cluster.fails(&["catalog", "database", "drop", "library"]);
     assert!(rejected.contains("REASON_DATABASE_NOT_EMPTY"), "{rejected}");
-    // Move a collection to another database.
     cluster.succeeds(&collection(&args(
         "rename novels novels --database library --to-database default",
     )));

@@ -135,7 +135,7 @@ fn invalid_usage_exits_with_2() {
 }
 
 #[test]
-fn invalid_schema_file_is_reported_in_one_line_with_the_position() {
+fn invalid_schema_file_is_reported_in_one_line_with_the_error_location() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("schema.json");
     let path = file.to_str().unwrap();
@@ -196,7 +196,7 @@ fn unreachable_cluster_exits_with_3_and_names_the_address() {
 }
 
 #[test]
-fn a_foreign_server_is_reported_in_one_line() {
+fn a_server_that_is_not_quorate_is_reported_in_one_line() {
     // Responds to every connection with terminal escape sequences.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -220,7 +220,7 @@ fn a_foreign_server_is_reported_in_one_line() {
 }
 
 #[test]
-fn help_has_an_example_everywhere() {
+fn the_help_of_each_client_command_has_an_example() {
     let mut paths: Vec<Vec<&str>> = vec![
         vec!["status"],
         vec!["watch"],

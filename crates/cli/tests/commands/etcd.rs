@@ -211,8 +211,8 @@ async fn the_etcd_command_from_milvus_docker_compose_serves_and_persists_keys() 
     assert_eq!(get(clients).await, "kept");
 }
 
-/// Client and peer ports alternate, so the crash-detection (liveness) links cannot get a separate port next
-/// to a peer port.
+/// Starts three members and kills the leader. Quorate detects crashes on liveness connections, which usually
+/// have the port after the peer port. Here that port is taken, so they must share the peer port.
 async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
     let ports: [u16; 6] = ports();
     let clients = [ports[0], ports[2], ports[4]];
@@ -249,7 +249,7 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
     let first = leader();
     let index = usize::try_from(first).unwrap() - 1;
     members[index] = None;
-    wait_until("another leader", async || leader() != first).await;
+    wait_until("a new leader is elected", async || leader() != first).await;
     let status = json(&host.quorate(&format!("status {connection}")));
     assert_eq!(status["last_leader_change"]["reason"], "crash", "{status}");
     put(clients[(index + 1) % 3], "after").await;
@@ -258,12 +258,12 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
 }
 
 #[tokio::test]
-async fn three_members_on_one_host() {
+async fn three_members_on_one_host_detect_a_leader_crash() {
     three_members_detect_a_crash("http", "", &Host::new()).await;
 }
 
 #[tokio::test]
-async fn three_members_with_peer_tls_alone() {
+async fn three_members_with_only_peer_tls_detect_a_leader_crash() {
     let host = Host::new();
     host.certificate("peers", &CertificateOptions::LOOPBACK);
     let flags = "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem \
@@ -289,7 +289,7 @@ async fn a_member_that_was_added_joins_an_existing_cluster() {
     let _b = host.start(&line).ready();
     assert_eq!(get(b_clients).await, "shared");
     let b = format!("b {} {}", url(b_peers), url(b_clients));
-    wait_until("b votes", async || voters(a_clients).await.contains(&b)).await;
+    wait_until("b becomes a voter", async || voters(a_clients).await.contains(&b)).await;
 }
 
 #[tokio::test]
@@ -320,12 +320,12 @@ async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
         let want = format!("{scheme} {scheme}://127.0.0.1:{peers} https://127.0.0.1:{secure}");
         assert_eq!(voters(plain).await, [want]);
         let status = |flags: &str| host.quorate(&format!("status --seeds 127.0.0.1:{secure} {flags}"));
-        let with =
+        let tls_as =
             |own: &str| format!("--tls-ca server/ca.pem --tls-cert {own}/cert.pem --tls-key {own}/key.pem");
-        let known = status(&format!("{} --deadline-ms 60000", with("client")));
-        assert_eq!(known.code, Some(0), "{known:?}");
-        for unknown in ["", "--tls-ca server/ca.pem", with("peers").as_str()] {
-            status(&format!("{unknown} --deadline-ms 500")).assert_failed(3, &[unknown]);
+        let trusted = status(&format!("{} --deadline-ms 60000", tls_as("client")));
+        assert_eq!(trusted.code, Some(0), "{trusted:?}");
+        for untrusted in ["", "--tls-ca server/ca.pem", tls_as("peers").as_str()] {
+            status(&format!("{untrusted} --deadline-ms 500")).assert_failed(3, &[untrusted]);
         }
 
         // A backup needs the root user, and the client certificate's common name is `root`.
@@ -336,7 +336,7 @@ async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
             ))
         };
         assert!(save(plain, "").err.contains("needs a login"));
-        let saved = save(secure, &with("client"));
+        let saved = save(secure, &tls_as("client"));
         assert_eq!(saved.code, Some(0), "{saved:?}");
     }
 }

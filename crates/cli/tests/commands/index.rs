@@ -4,7 +4,6 @@ use serde_json::json;
 
 use crate::test_cluster::TestCluster;
 
-/// A command on the indexes of `books`.
 fn index<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [&["index"], arguments, &["--collection", "books"]].concat()
 }

@@ -1,4 +1,4 @@
-//! `quorate leader`, on three replicas.
+//! Tests of `quorate leader`, on three replicas.
 
 use serde_json::Value;
 
@@ -37,7 +37,6 @@ async fn leadership_is_shown_and_transferred() {
         output.err
     );
 
-    // The status reports the transfer.
     let status = cluster.json(&["status"]);
     assert_eq!(status["leader"]["name"], fourth["name"]);
     assert_eq!(status["last_leader_change"]["reason"], "transfer");

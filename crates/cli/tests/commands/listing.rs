@@ -8,11 +8,11 @@ use quorate_client::v1;
 
 use crate::test_cluster::{TIMEOUT, TestCluster};
 
-/// More than a page.
+/// Enough objects that a listing needs several pages.
 const ALIASES: usize = 250;
 const COLLECTIONS: usize = 1_100;
 
-fn request(name: String) -> v1::CreateCollectionRequest {
+fn collection(name: String) -> v1::CreateCollectionRequest {
     let mut id = v1::Field {
         name: "id".to_owned(),
         primary_key: true,
@@ -40,7 +40,7 @@ async fn listings_of_many_pages() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap().with_deadline(TIMEOUT);
     let root = client.root();
-    let created = (0..COLLECTIONS).map(|index| root.create_collection(request(format!("c{index:05}"))));
+    let created = (0..COLLECTIONS).map(|index| root.create_collection(collection(format!("c{index:05}"))));
     try_join_all(created).await.unwrap();
     let aliased = (0..ALIASES).map(|index| {
         root.create_alias(v1::CreateAliasRequest {

@@ -10,7 +10,7 @@ use crate::mock_worker::{flush_report, open_session};
 use crate::test_cluster::{KillOnDrop, TIMEOUT, TestCluster};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn collections_are_loaded_in_groups_and_released() {
+async fn collections_are_loaded_in_resource_groups_and_released() {
     let cluster = TestCluster::start(1).await;
     cluster.create_collection("books", &["--shards", "2"]);
     assert_eq!(cluster.succeeds(&["loaded", "state", "books"]), "not_loaded\n");
@@ -122,9 +122,9 @@ async fn flushed_segment_is_served_in_each_collection_replica() {
     );
 
     let client = cluster.local.client().unwrap();
-    let writer = open_session(&client, v1::WorkerKind::DataNode, "d1").await;
+    let data_node = open_session(&client, v1::WorkerKind::DataNode, "d1").await;
     let partition = cluster.json(&["loaded", "partitions", "books"]);
-    let wanted = v1::WantedRows {
+    let row_request = v1::WantedRows {
         collection_id,
         partition_id: partition["partition_id"].as_u64().unwrap(),
         shard: 0,
@@ -133,14 +133,14 @@ async fn flushed_segment_is_served_in_each_collection_replica() {
     let data = client.data();
     let assigned = data.assign_segment(v1::AssignSegmentRequest {
         request: None,
-        wanted: vec![wanted],
+        wanted: vec![row_request],
     });
     let segment_id = assigned.await.unwrap().assigned[0].segment_id;
-    let save = flush_report(&writer, collection_id, segment_id);
+    let report = flush_report(&data_node, collection_id, segment_id);
     cluster.succeeds(&["segment", "flush", "--collection", "books"]);
     let served = async {
-        // Retry until the channel is assigned to the writer, and the segment's row reservation has expired.
-        while data.save_binlog_paths(save.clone()).await.is_err() {
+        // Retry until the channel is assigned to the data node, and the segment's row reservation has expired.
+        while data.save_binlog_paths(report.clone()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let replicas = cluster.json_rows(&["loaded", "replicas", "books"]);
@@ -157,7 +157,7 @@ async fn flushed_segment_is_served_in_each_collection_replica() {
         (&state["state"], &state["segments"], &state["segments_served"]),
         (&json!("loaded"), &json!(2), &json!(2))
     );
-    writer.close().await.unwrap();
+    data_node.close().await.unwrap();
     client.close().await;
     drop(nodes);
 }

@@ -1,4 +1,4 @@
-//! The requests of a worker, for tests that act as one.
+//! Helpers for tests that act as a worker (a data or query node): its session and its flush reports.
 
 use std::time::Duration;
 
@@ -31,19 +31,19 @@ pub(crate) fn flush_report(
             ..Default::default()
         }],
     };
-    let mut saved = v1::SavedSegment {
+    let mut segment = v1::SavedSegment {
         segment_id,
         checkpoint: 7,
         binlogs: vec![binlog],
         ..Default::default()
     };
-    saved.set_state(v1::SegmentState::Flushed);
+    segment.set_state(v1::SegmentState::Flushed);
     v1::SaveBinlogPathsRequest {
         request: None,
         session_id: session.id(),
         epoch: session.epoch().0,
         collection_id,
         shard: 0,
-        segments: vec![saved],
+        segments: vec![segment],
     }
 }

@@ -103,9 +103,9 @@ async fn a_frozen_leader_does_not_move_the_role() {
     let leader = client.ready().await.unwrap();
     let leader = cluster.local.process_of(leader.node).unwrap();
     leader.pause().unwrap();
-    // A grant (the holder's lease) with a deadline past `after` must have been renewed by a new leader.
-    let after = Instant::now() + 2 * ttl;
-    let is_early = |state: &RoleState| matches!(state, RoleState::Active(grant) if grant.deadline < after);
+    // A grant (the holder's lease) that expires after `cutoff` must have been renewed by a new leader.
+    let cutoff = Instant::now() + 2 * ttl;
+    let is_early = |state: &RoleState| matches!(state, RoleState::Active(grant) if grant.deadline < cutoff);
     let state = wait_for_state(&a, |state| !is_early(state)).await;
     leader.resume().unwrap();
     assert!(

@@ -1,4 +1,4 @@
-//! `quorate segment` and `quorate channel`, from a segment's allocation to its drop.
+//! Tests of `quorate segment` and `quorate channel`, from a segment's allocation to its drop.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn segments_and_channels() {
         ..Default::default()
     });
     let partition_id = partitions.await.unwrap().partitions[0].id;
-    let wanted = [0, 1].map(|shard| v1::WantedRows {
+    let row_request = [0, 1].map(|shard| v1::WantedRows {
         collection_id,
         partition_id,
         shard,
@@ -36,7 +36,7 @@ async fn segments_and_channels() {
     });
     let assigned = data.assign_segment(v1::AssignSegmentRequest {
         request: None,
-        wanted: wanted.to_vec(),
+        wanted: row_request.to_vec(),
     });
     let assigned = assigned.await.unwrap().assigned;
     client.close().await;
@@ -54,7 +54,7 @@ async fn segments_and_channels() {
         (&json!("growing"), &json!([]))
     );
     assert_eq!(stdout_of("segment flush"), "the flush is in progress\n");
-    // There is no data node.
+    // The wait times out, because there is no data node to flush the segment.
     let waited = cluster.fails(&args(&of_books("segment flush --wait --deadline-ms 900")));
     let explain_command = format!("quorate explain books --segment {id}");
     assert!(
@@ -117,7 +117,7 @@ async fn flush_completes_when_the_data_node_saves_its_binlogs() {
         collection: "books".to_owned(),
         ..Default::default()
     });
-    let wanted = v1::WantedRows {
+    let row_request = v1::WantedRows {
         collection_id,
         partition_id: partitions.await.unwrap().partitions[0].id,
         shard: 0,
@@ -125,13 +125,14 @@ async fn flush_completes_when_the_data_node_saves_its_binlogs() {
     };
     let assigned = data.assign_segment(v1::AssignSegmentRequest {
         request: None,
-        wanted: vec![wanted],
+        wanted: vec![row_request],
     });
     let segment_id = assigned.await.unwrap().assigned[0].segment_id;
     let flush = ["segment", "flush", "--collection", "books"];
     assert_eq!(cluster.succeeds(&flush), "the flush is in progress\n");
 
     let report = flush_report(&session, collection_id, segment_id);
+    // The flush is rejected until the segment's row reservation, made by `assign_segment`, has expired.
     let early = data.save_binlog_paths(report.clone()).await.unwrap_err();
     assert!(early.to_string().contains("REASON_SEGMENT_ASSIGNED"), "{early}");
     while data.save_binlog_paths(report.clone()).await.is_err() {

@@ -29,8 +29,8 @@ async fn sessions_are_listed_by_kind() {
         table.starts_with("WORKER") && table.contains("\np1      proxy"),
         "{table}"
     );
-    let page = cluster.json(&["status"]);
-    assert_eq!(page["replicas"][0]["status"]["sessions"], 2);
+    let status = cluster.json(&["status"]);
+    assert_eq!(status["replicas"][0]["status"]["sessions"], 2);
     let watched = cluster.succeeds(&["watch", "--with-state", "--kind", "session", "--limit", "2"]);
     assert_eq!(watched.matches("present   session").count(), 2, "{watched}");
     for session in sessions {

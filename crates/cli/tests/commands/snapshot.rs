@@ -1,4 +1,4 @@
-//! `quorate snapshot` and `quorate recover`, including that a rejected command changes nothing.
+//! Tests of `quorate snapshot` and `quorate recover`, including that a rejected command changes nothing.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -21,7 +21,6 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let path_of = |name: &str| scratch.path().join(name);
     let good = path_of("good.snap");
 
-    // Saving.
     let saved = cluster.json(&["snapshot", "save", text(&good)]);
     assert_eq!(saved["bytes"], fs::metadata(&good).unwrap().len());
     let page = cluster.succeeds(&["snapshot", "save", text(&good), "--force"]);
@@ -37,7 +36,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         ),
         ("a directory", "directory", "is not a file name"),
         ("no such directory", "none/file", "cannot write"),
-        ("its temporary name is taken", "blocked", "cannot write"),
+        ("the .tmp path is taken", "blocked", "cannot write"),
     ];
     for (case, name, want) in cases {
         let line = cluster.fails(&["snapshot", "save", text(&path_of(name))]);
@@ -58,7 +57,6 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     run_quorate(&no_server).assert_failed(3, &no_server);
     assert_eq!(file_names(scratch.path()), before);
 
-    // Inspecting.
     let found = run_quorate(&["snapshot", "inspect", text(&good), "--output", "json"]);
     let found: Value = serde_json::from_str(&found.out).unwrap();
     assert_eq!(found["cluster_id"], saved["cluster_id"]);
@@ -96,15 +94,14 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         run_quorate(&arguments).assert_failed(1, &arguments);
     }
 
-    // Restoring.
     let usage = [
         (
-            "no such name",
+            "a name that is not in the replica list",
             restore(text(&good), text(&target), "z", REPLICAS),
             "not in the list",
         ),
         (
-            "no list",
+            "an empty replica list",
             restore(text(&good), text(&target), "a", ""),
             "the list is empty",
         ),
@@ -269,7 +266,7 @@ fn invalid_recovery_is_rejected_and_changes_nothing() {
     assert_eq!(fs::read(&file).unwrap(), b"mine");
 }
 
-/// Checks `path` and everything below it.
+/// Asserts that only the owner can access `path` and everything below it.
 fn assert_private(path: &Path) {
     let metadata = fs::metadata(path).unwrap();
     let want = if metadata.is_dir() { 0o700 } else { 0o600 };
@@ -282,7 +279,7 @@ fn assert_private(path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_and_data_directories_are_closed_to_other_users() {
+async fn backups_and_data_directories_are_accessible_only_to_their_owner() {
     let cluster = TestCluster::start(1).await;
     let directory = tempfile::tempdir().unwrap();
     let [backup, leftover, restored] =
@@ -391,6 +388,7 @@ fn a_restore_into_the_wrong_directory_causes_a_warning() {
     ];
     let output = run_quorate(&recover);
     output.assert_failed(1, &recover);
+    // The error says that `data` holds no replica data, but its parent `volume` does.
     assert!(output.err.contains("volume does; use"), "{output:?}");
 
     let warnings = restore_to(&data);

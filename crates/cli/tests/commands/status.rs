@@ -31,11 +31,11 @@ async fn every_replica_is_shown_dead_or_alive() {
     assert_eq!(leader_info["collections"], 1);
     assert!(leader_info["flush_p99_us"].as_u64() >= leader_info["flush_p50_us"].as_u64());
     assert!(leader_info["last_log_index"].as_u64() >= leader_info["applied_index"].as_u64());
-    let page = cluster.succeeds(&["status"]);
-    assert_fits_80_columns(&page);
+    let text = cluster.succeeds(&["status"]);
+    assert_fits_80_columns(&text);
     assert!(
-        page.contains("\nleader   ") && page.contains("\ndigests  "),
-        "{page}"
+        text.contains("\nleader   ") && text.contains("\ndigests  "),
+        "{text}"
     );
 
     // With one replica down, the status shows it with the reason.
@@ -54,16 +54,16 @@ async fn every_replica_is_shown_dead_or_alive() {
         dead_status["unreachable"].as_str().unwrap().contains("refused"),
         "{dead_status}"
     );
-    let page = cluster.succeeds(&["status"]);
-    assert_fits_80_columns(&page);
-    assert!(page.contains("unreachable"), "{page}");
+    let text = cluster.succeeds(&["status"]);
+    assert_fits_80_columns(&text);
+    assert!(text.contains("unreachable"), "{text}");
     assert!(
-        page.contains(&format!(
+        text.contains(&format!(
             "\nerror    {} at {}: ",
             dead[0].name(),
             dead[0].client_address()
         )),
-        "{page}"
+        "{text}"
     );
 
     // One running seed is enough to discover all members.
@@ -106,6 +106,6 @@ fn replicas(status: &Value) -> &Vec<Value> {
     status["replicas"].as_array().unwrap()
 }
 
-fn assert_fits_80_columns(page: &str) {
-    assert!(page.lines().all(|line| line.chars().count() <= 80), "{page}");
+fn assert_fits_80_columns(text: &str) {
+    assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }

@@ -1,4 +1,4 @@
-//! A cluster of real replicas, and commands run against it.
+//! Test helpers that start a cluster of real replicas, and run `quorate` commands against it.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -30,7 +30,6 @@ impl TestCluster {
         Self::with_flags(replicas, &[]).await
     }
 
-    /// Like [`Self::start`], with further flags for `serve`.
     pub(crate) async fn with_flags(replicas: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path()).replicas(replicas);
@@ -88,7 +87,6 @@ impl TestCluster {
         output.err
     }
 
-    /// Builds a command with the cluster's seeds.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = quorate(arguments);
         let seeds = self.local.seeds().join(",");
@@ -147,7 +145,6 @@ pub(crate) fn run_quorate(arguments: &[&str]) -> CommandOutput {
     run(quorate(arguments))
 }
 
-/// Splits a command line at its spaces.
 pub(crate) fn args(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
@@ -162,7 +159,6 @@ pub(crate) fn file_names(directory: &Path) -> Vec<String> {
     names
 }
 
-/// A child process that does not outlive its test.
 pub(crate) struct KillOnDrop(pub(crate) Child);
 
 impl Drop for KillOnDrop {

@@ -1,4 +1,4 @@
-//! TLS through the real binary: commands against a TLS cluster, a failover, and invalid certificate files.
+//! Tests of TLS with the real binary: commands against a TLS cluster, a failover, and invalid certificates.
 
 use std::fs;
 use std::path::Path;
@@ -113,7 +113,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
     let good = authority.write(&directory.path().join("good"), &CertificateOptions::LOOPBACK);
     let other = Authority::new("other").write(&directory.path().join("other"), &CertificateOptions::LOOPBACK);
     let expired = CertificateOptions {
-        until_s: -60,
+        until_s: -60, // Expired a minute ago.
         ..CertificateOptions::LOOPBACK
     };
     let expired = authority.write(&directory.path().join("late"), &expired);
@@ -130,7 +130,7 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
     let (empty, garbage) = (file("empty", b""), file("garbage", &[0xff; 10_000]));
     let (cert, key, ca) = (path_str(&good.cert), path_str(&good.key), path_str(&good.ca));
     let missing = "/nowhere/file.pem";
-    let all = |cert, key, ca| vec!["--tls-cert", cert, "--tls-key", key, "--tls-ca", ca];
+    let tls = |cert, key, ca| vec!["--tls-cert", cert, "--tls-key", key, "--tls-ca", ca];
     let serve: Vec<(Vec<&str>, &str)> = vec![
         (
             vec!["--tls-cert", cert],
@@ -141,36 +141,36 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
             "incomplete TLS settings: tls_cert, tls_key, tls_ca missing",
         ),
         (
-            all(missing, key, ca),
+            tls(missing, key, ca),
             "certificate /nowhere/file.pem cannot be read; check the path",
         ),
         (
-            all(cert, missing, ca),
+            tls(cert, missing, ca),
             "private key /nowhere/file.pem cannot be read",
         ),
-        (all(cert, key, missing), "CA /nowhere/file.pem cannot be read"),
-        (all(cert, key, "/"), "CA / is not a file"),
-        (all(path_str(&empty), key, ca), "empty is empty; use a PEM file"),
-        (all(path_str(&garbage), key, ca), "garbage holds no certificate"),
-        (all(cert, path_str(&garbage), ca), "garbage holds no private key"),
+        (tls(cert, key, missing), "CA /nowhere/file.pem cannot be read"),
+        (tls(cert, key, "/"), "CA / is not a file"),
+        (tls(path_str(&empty), key, ca), "empty is empty; use a PEM file"),
+        (tls(path_str(&garbage), key, ca), "garbage holds no certificate"),
+        (tls(cert, path_str(&garbage), ca), "garbage holds no private key"),
         (
-            all(cert, path_str(&other.key), ca),
+            tls(cert, path_str(&other.key), ca),
             "does not match the certificate",
         ),
         (
-            all(cert, key, path_str(&other.ca)),
+            tls(cert, key, path_str(&other.ca)),
             "would be rejected by the other replicas",
         ),
         (
-            all(path_str(&expired.cert), path_str(&expired.key), ca),
+            tls(path_str(&expired.cert), path_str(&expired.key), ca),
             "(a test) expired at 2",
         ),
         (
-            all(path_str(&elsewhere.cert), path_str(&elsewhere.key), ca),
+            tls(path_str(&elsewhere.cert), path_str(&elsewhere.key), ca),
             "for the host \"127.0.0.1\"; reissue it",
         ),
         (
-            [all(cert, key, ca), vec!["--tls-client-ca", missing]].concat(),
+            [tls(cert, key, ca), vec!["--tls-client-ca", missing]].concat(),
             "client CA /nowhere/file.pem cannot be read",
         ),
     ];
@@ -204,11 +204,11 @@ fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
         ),
         (vec!["--tls-ca", path_str(&garbage)], "--tls-ca: the TLS CA"),
         (
-            all(cert, path_str(&other.key), ca),
+            tls(cert, path_str(&other.key), ca),
             "--tls-key: the TLS private key",
         ),
         (
-            all(path_str(&expired.cert), path_str(&expired.key), ca),
+            tls(path_str(&expired.cert), path_str(&expired.key), ca),
             "--tls-cert: the TLS certificate",
         ),
     ];

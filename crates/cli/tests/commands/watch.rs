@@ -1,4 +1,4 @@
-//! `quorate watch` through a pipe: the initial state, live changes, history, and every way to exit.
+//! Tests of `quorate watch` through a pipe: the initial state, live changes, history, and every way to exit.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Stdio};
@@ -40,10 +40,10 @@ impl WatchProcess {
         rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     }
 
-    /// Waits for the exit, and returns the exit code and standard error.
-    fn ended(self) -> (Option<i32>, String) {
-        let ended = self.child.wait_with_output().unwrap();
-        (ended.status.code(), String::from_utf8(ended.stderr).unwrap())
+    /// Returns the exit code and standard error.
+    fn wait_for_exit(self) -> (Option<i32>, String) {
+        let output = self.child.wait_with_output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
     }
 }
 
@@ -89,7 +89,7 @@ async fn watch_prints_the_state_and_then_changes_until_ctrl_c() {
     assert!(revisions.is_sorted(), "{revisions:?}");
     watch.interrupt();
     assert_eq!(watch.line(), "", "no partial line is printed");
-    assert_eq!(watch.ended(), (Some(0), String::new()));
+    assert_eq!(watch.wait_for_exit(), (Some(0), String::new()));
 
     // The same changes from history, as text.
     let from = revisions[0].to_string();
@@ -121,9 +121,9 @@ async fn closed_pipe_ends_an_idle_watch() {
     while !watch.line().ends_with("synced\n") {}
     let WatchProcess { child, out } = watch;
     drop(out);
-    let ended = child.wait_with_output().unwrap();
+    let output = child.wait_with_output().unwrap();
     assert_eq!(
-        (ended.status.code(), String::from_utf8(ended.stderr).unwrap()),
+        (output.status.code(), String::from_utf8(output.stderr).unwrap()),
         (Some(0), String::new())
     );
 }
@@ -139,7 +139,6 @@ async fn ctrl_c_ends_a_watch_whose_pipe_is_full() {
     let mut watch = WatchProcess::start(&cluster, &["--with-state", "--output", "json"]);
     let mut first = [0; 1];
     // Read one byte to know that the output has begun, and then stop reading.
-
     std::io::Read::read_exact(watch.out.get_mut(), &mut first).unwrap();
     watch.interrupt();
     let status = watch.child.wait().unwrap();
@@ -169,5 +168,5 @@ async fn watch_continues_across_a_failover() {
     let line = watch.json();
     assert_eq!(line["after"]["name"], "after", "{line}");
     watch.interrupt();
-    assert_eq!(watch.ended(), (Some(0), String::new()));
+    assert_eq!(watch.wait_for_exit(), (Some(0), String::new()));
 }

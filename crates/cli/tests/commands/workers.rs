@@ -1,5 +1,5 @@
-//! Tests of `quorate workers`, `explain` and `move`. The standing "given" means assigned but not yet
-//! confirmed.
+//! Tests of `quorate workers`, `explain` and `move`. In their output, `standing` is the state of an
+//! assignment, `holder` is its worker, and "given" means assigned but not yet confirmed by the worker.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::mock_worker::open_session;
 use crate::test_cluster::{TIMEOUT, TestCluster};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn channels_are_explained_moved_and_leave_a_drained_worker() {
+async fn a_channel_is_explained_and_moved_and_workers_are_drained_and_resumed() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap();
     let mut sessions = Vec::new();
@@ -48,12 +48,12 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
         "{explanation}"
     );
 
-    let to = [
+    let move_command = [
         &["move", "books", "--shard", "0", "--kind", "data-node", "--to"][..],
         &[other],
     ]
     .concat();
-    let moved = cluster.json(&to);
+    let moved = cluster.json(&move_command);
     assert_eq!(
         (&moved["standing"], &moved["next"]),
         (&"moving".into(), &other.into())

@@ -1,4 +1,4 @@
-//! The key under which a worker tracks an assignment.
+//! The key under which a worker tracks an assignment: a channel, a segment or an index task (a `v1::Work`).
 
 use quorate_api::v1;
 

@@ -1,5 +1,5 @@
-//! A worker's assignments, shared by the keepalive task, which talks to the cluster, and the task that runs
-//! the handlers.
+//! A worker's assignments (channels, segments and index tasks). They are shared by the keepalive task, which
+//! talks to the cluster, and the task that runs the application's handlers to load or release them.
 //!
 //! Neither task blocks the other, and each is woken when there is work for it.
 
@@ -22,11 +22,9 @@ pub use view::{Place, Shard, ShardView, ViewedSegment};
 /// Reports arrive in bursts; wait this long to batch them.
 const REPORT_BATCH_DELAY: Duration = Duration::from_millis(2);
 
-/// An [`AssignmentTracker`] behind a lock, with change notification.
 #[derive(Debug)]
 pub(crate) struct SharedAssignments {
     tracker: Mutex<AssignmentTracker>,
-    /// Incremented on every change.
     changes: watch::Sender<u64>,
 }
 
@@ -54,7 +52,7 @@ impl SharedAssignments {
     }
 
     /// Waits until `find` returns a value. Cancel-safe: no await follows a successful call of `find`.
-    async fn find<T>(&self, mut find: impl FnMut(&mut AssignmentTracker) -> Option<T>) -> T {
+    async fn wait_for<T>(&self, mut find: impl FnMut(&mut AssignmentTracker) -> Option<T>) -> T {
         let mut changes = self.changes.subscribe();
         loop {
             if let Some(found) = find(&mut self.lock()) {
@@ -66,11 +64,11 @@ impl SharedAssignments {
     }
 }
 
-/// For the keepalive task.
+/// Methods that the keepalive task calls.
 impl SharedAssignments {
-    /// Returns the message with which a new stream subscribes to assignments.
-    pub(crate) fn take_work(&self) -> v1::TakeWork {
-        self.inspect(AssignmentTracker::take_work)
+    /// Returns the request with which a new session stream subscribes to assignments.
+    pub(crate) fn subscription(&self) -> v1::TakeWork {
+        self.inspect(AssignmentTracker::subscription)
     }
 
     pub(crate) fn on_attached(&self) {
@@ -87,17 +85,17 @@ impl SharedAssignments {
 
     /// Waits for the next request to send to the cluster. Cancel-safe.
     pub(crate) async fn next_request(&self) -> RequestKind {
-        self.find(|tracker| tracker.has_request().then_some(())).await;
+        self.wait_for(|tracker| tracker.has_request().then_some(())).await;
         sleep(REPORT_BATCH_DELAY).await;
-        self.find(AssignmentTracker::next_request).await
+        self.wait_for(AssignmentTracker::next_request).await
     }
 }
 
-/// For the handler runner and the application.
+/// Methods that the handler task and the application call.
 impl SharedAssignments {
     /// Waits for the next action: to take (start serving) or release an assignment. Cancel-safe.
     pub(crate) async fn next_action(&self, may_take: bool, may_release: bool) -> Action {
-        self.find(|tracker| tracker.next_action(may_take, may_release))
+        self.wait_for(|tracker| tracker.next_action(may_take, may_release))
             .await
     }
 
@@ -110,6 +108,7 @@ impl SharedAssignments {
         self.change(|tracker| tracker.on_result(key, result));
     }
 
+    /// Records that the worker can no longer serve an assignment. Returns whether it was serving it.
     pub(crate) fn lost(&self, key: Key, why: String) -> bool {
         self.change(|tracker| tracker.lost(key, why))
     }
@@ -117,13 +116,13 @@ impl SharedAssignments {
     /// Requests a drain, and waits until the worker has no assignments left.
     pub(crate) async fn drained(&self) {
         self.change(AssignmentTracker::drain);
-        self.find(|tracker| (tracker.is_draining() && tracker.len() == 0).then_some(()))
+        self.wait_for(|tracker| (tracker.is_draining() && tracker.len() == 0).then_some(()))
             .await;
     }
 
     /// Waits until the worker's draining flag differs from `was`, and returns the new value.
     pub(crate) async fn draining(&self, was: bool) -> bool {
-        self.find(|tracker| Some(tracker.is_draining()).filter(|now| *now != was))
+        self.wait_for(|tracker| Some(tracker.is_draining()).filter(|now| *now != was))
             .await
     }
 }

@@ -3,8 +3,8 @@
 //! example by loading a segment. The worker then *holds* it.
 //!
 //! Each assignment has one action at a time, and the cluster's latest instruction wins. An assignment that
-//! ended here is not taken again until the cluster has acknowledged the end. Unacknowledged reports are sent
-//! again on the next stream.
+//! this worker has released, finished or failed is not taken again until the cluster has acknowledged the
+//! report. Unacknowledged reports are sent again on the next stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,14 +20,13 @@ use super::view::{Shard, Views};
 /// A report message is full at this size. One more assignment's report still fits within the request limit.
 const REPORT_BATCH_BYTES: usize = 512 * 1024;
 
-/// The next thing that a handler must do.
+/// The next thing that a handler (the application's callback for an assignment) must do.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
-    /// Take this assignment, or replace it in place with a new generation.
+    /// Take this assignment, or update it in place to a new generation (version).
     Take(v1::Assignment),
     /// Stop taking this assignment; an [`Action::Release`] follows.
     Interrupt(Key),
-    /// Release this assignment.
     Release(v1::Assignment),
 }
 
@@ -40,7 +39,6 @@ pub(crate) enum ActionResult {
     Released,
 }
 
-/// The desired and actual state of each assignment, and the reports to send.
 #[derive(Debug, Default)]
 pub(crate) struct AssignmentTracker {
     revision: u64,
@@ -60,7 +58,8 @@ pub(crate) struct AssignmentTracker {
     last_report_number: u64,
     drain: Drain,
     views: Views,
-    /// More messages of this update will follow. Until then, shard views are incomplete.
+    /// An update spans several messages, and only the last has a revision. Until it arrives, the shard views
+    /// (where each segment of a shard is searched) are incomplete.
     is_mid_update: bool,
     /// The version of the shard views now in use, if this worker has not yet confirmed it to the cluster.
     view_to_confirm: Option<u64>,
@@ -83,19 +82,19 @@ struct Entry {
     assignment: v1::Assignment,
 }
 
-/// The state of an assignment that the cluster wants.
+/// The state that the cluster wants an assignment to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Desired {
     Hold,
     /// The cluster waits for a report that the assignment is released.
     Release,
-    Gone,
+    Gone, // The cluster has removed the assignment, and expects no report.
 }
 
 /// The state of an assignment on this worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    Nothing,
+    Absent,
     /// A handler is taking it.
     Taking,
     /// Partly taken: its handler was interrupted.
@@ -114,7 +113,6 @@ impl AssignmentTracker {
         self.draining
     }
 
-    /// Returns the number of assignments in any stage.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -133,13 +131,12 @@ impl AssignmentTracker {
         held.map(|entry| entry.assignment.clone()).collect()
     }
 
-    /// Returns the message with which a new stream subscribes to assignments.
-    pub(crate) fn take_work(&self) -> v1::TakeWork {
+    /// Returns the request with which a new session stream subscribes to assignments.
+    pub(crate) fn subscription(&self) -> v1::TakeWork {
         let revision = self.revision;
         v1::TakeWork { revision }
     }
 
-    /// Records that the session has a new stream.
     pub(crate) fn on_attached(&mut self) {
         self.must_resend = self.sent.is_some();
         // An interrupted list starts again from the beginning.
@@ -157,7 +154,6 @@ impl AssignmentTracker {
         }
     }
 
-    /// Applies an update of the assignments from the cluster.
     pub(crate) fn on_assignments(&mut self, update: v1::Assignments) {
         let starts_full_list = update.anew;
         if starts_full_list {
@@ -211,7 +207,7 @@ impl AssignmentTracker {
                 }
             }
             None => {
-                let stage = Stage::Nothing;
+                let stage = Stage::Absent;
                 self.entries.insert(
                     key,
                     Entry {
@@ -249,7 +245,7 @@ impl AssignmentTracker {
             (_, Stage::Ended | Stage::Releasing) => {}
             (Desired::Hold, Stage::Taking) => {}
             (Desired::Hold, Stage::Held { generation }) if generation == entry.assignment.generation => {}
-            (Desired::Hold, Stage::Nothing | Stage::Partial | Stage::Held { .. }) => {
+            (Desired::Hold, Stage::Absent | Stage::Partial | Stage::Held { .. }) => {
                 self.to_take.insert(key);
             }
             (_, Stage::Taking) => {
@@ -258,8 +254,8 @@ impl AssignmentTracker {
             (_, Stage::Partial | Stage::Held { .. }) => {
                 self.to_release.insert(key);
             }
-            (Desired::Release, Stage::Nothing) => self.end(key, ReportedState::Released(v1::WorkReleased {})),
-            (Desired::Gone, Stage::Nothing) => {
+            (Desired::Release, Stage::Absent) => self.end(key, ReportedState::Released(v1::WorkReleased {})),
+            (Desired::Gone, Stage::Absent) => {
                 self.entries.remove(&key);
             }
         }
@@ -320,9 +316,9 @@ impl AssignmentTracker {
             ActionResult::Interrupted => entry.stage = Stage::Partial,
             // The assignment is gone from the cluster, so there is nothing to report.
             ActionResult::Released | ActionResult::Built(_) | ActionResult::Failed(_) if is_gone => {
-                entry.stage = Stage::Nothing
+                entry.stage = Stage::Absent
             }
-            ActionResult::Released => entry.stage = Stage::Nothing,
+            ActionResult::Released => entry.stage = Stage::Absent,
             ActionResult::Built(built) => self.end(key, ReportedState::Built(built)),
             ActionResult::Failed(why) => self.end(key, ReportedState::Failed(why)),
         }
@@ -383,8 +379,8 @@ impl AssignmentTracker {
         Some(RequestKind::Report(report))
     }
 
-    /// Records that the cluster has acknowledged a report. Stale reports need no handling, because the
-    /// cluster sends the current state of those assignments anyway.
+    /// Records that the cluster has acknowledged a report. `reported.stale`, the reports that it rejected as
+    /// outdated, needs no handling, because the cluster sends the current state of those assignments anyway.
     pub(crate) fn on_reported(&mut self, reported: &v1::WorkReported) {
         if self
             .sent

@@ -6,13 +6,13 @@ use super::*;
 enum Step {
     /// An incremental update: the generation, and whether to release the assignment.
     Update(u32, bool),
-    Gone,
+    Gone, // The cluster removes the assignment.
     /// A full list that omits the assignment.
     EmptyFullList,
     Finished(ActionResult),
     Acknowledged,
-    Reattached,
-    Lost,
+    Reattached, // The session has a new stream.
+    Lost,       // The worker can no longer serve the assignment.
 }
 
 fn work() -> v1::Work {
@@ -76,9 +76,10 @@ fn a_worker_follows_the_latest_update() {
     use Step::{Acknowledged, EmptyFullList, Finished, Gone, Lost, Reattached, Update};
     let taken = |generation| Finished(ActionResult::Taken { generation });
     let failed = || Finished(ActionResult::Failed("disk full".to_owned()));
+    // Each case has its steps with their expected outputs, and the number of assignments tracked at the end.
     let cases: Vec<(&str, Vec<(Step, &str)>, usize)> = vec![
         (
-            "taken, changed, released",
+            "an assignment is taken, updated and released",
             vec![
                 (Update(0, false), "take 0"),
                 (taken(0), "report held 0"),
@@ -103,7 +104,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "changed while it is being taken",
+            "an assignment is updated while it is being taken",
             vec![
                 (Update(0, false), "take 0"),
                 (Update(1, false), ""),
@@ -112,7 +113,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "released while it is being taken",
+            "an assignment is released while it is being taken",
             vec![
                 (Update(0, false), "take 0"),
                 (Update(0, true), "interrupt"),
@@ -122,7 +123,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "assigned again while it is being released",
+            "an assignment is restored while it is being released",
             vec![
                 (Update(0, false), "take 0"),
                 (Update(0, true), "interrupt"),
@@ -136,7 +137,7 @@ fn a_worker_follows_the_latest_update() {
             1,
         ),
         (
-            "released by a worker that has restarted",
+            "a restarted worker confirms the release of an assignment that it never took",
             vec![(Update(3, true), "report released"), (Acknowledged, "")],
             0,
         ),
@@ -210,7 +211,7 @@ fn a_worker_follows_the_latest_update() {
             0,
         ),
     ];
-    for (name, steps, left) in cases {
+    for (name, steps, remaining) in cases {
         let mut tracker = AssignmentTracker::default();
         for (number, (step, want)) in steps.into_iter().enumerate() {
             match step {
@@ -232,7 +233,7 @@ fn a_worker_follows_the_latest_update() {
             }
             assert_eq!(outputs(&mut tracker).join(","), want, "{name}, step {number}");
         }
-        assert_eq!(tracker.len(), left, "{name}");
+        assert_eq!(tracker.len(), remaining, "{name}");
     }
 }
 
@@ -247,20 +248,20 @@ fn a_list_split_over_messages_is_complete_once_a_message_has_a_revision() {
     };
     let mut tracker = AssignmentTracker::default();
     tracker.on_assignments(update(vec![channel(1), channel(2)], vec![], true));
-    assert_eq!((tracker.len(), tracker.take_work().revision), (2, 5));
+    assert_eq!((tracker.len(), tracker.subscription().revision), (2, 5));
     let list_message = |anew, collection_id, revision| v1::Assignments {
         revision,
         ..update(vec![channel(collection_id)], vec![], anew)
     };
     tracker.on_assignments(list_message(true, 2, 0));
     assert_eq!(
-        (tracker.len(), tracker.take_work().revision),
+        (tracker.len(), tracker.subscription().revision),
         (2, 5),
         "nothing is removed while the list is incomplete"
     );
     tracker.on_assignments(list_message(false, 3, 9));
     assert_eq!(
-        (tracker.len(), tracker.take_work().revision),
+        (tracker.len(), tracker.subscription().revision),
         (2, 9),
         "collection 1 is unassigned"
     );

@@ -1,4 +1,4 @@
-//! A shard leader's view of where each segment is searched.
+//! The routing table of a shard leader (a query node): on which node each segment of the shard is searched.
 //!
 //! A [`ShardView`] is immutable, and a search of all its locations finds each row exactly once. Updates
 //! become visible together, when their revision is complete.
@@ -48,6 +48,7 @@ pub struct ShardView {
     nodes: BTreeMap<u64, v1::QueryNode>,
     /// The size of `nodes` after unreferenced nodes were last removed.
     nodes_after_cleanup: usize,
+    /// Segments with a higher id are newer than this view, and count as growing.
     last_segment_id: u64,
 }
 
@@ -135,15 +136,14 @@ impl Shard {
         Arc::clone(&self.view.borrow())
     }
 
-    /// Waits for a view that this method has not yet returned for this handle. Returns `None` once this
-    /// worker no longer leads the shard. Cancel-safe.
+    /// Waits for the view to change, and returns the new view. Returns `None` once this worker no longer
+    /// leads the shard. Cancel-safe.
     pub async fn changed(&mut self) -> Option<Arc<ShardView>> {
         self.view.changed().await.ok()?;
         Some(Arc::clone(&self.view.borrow_and_update()))
     }
 }
 
-/// The views of all shards that a worker leads.
 #[derive(Debug, Default)]
 pub(crate) struct Views {
     shards: BTreeMap<Key, watch::Sender<Arc<ShardView>>>,

@@ -40,11 +40,12 @@ fn update(anew: bool, last_segment_id: u64, segments: Vec<v1::ShardSegment>, gon
     }
 }
 
+/// Formats where each segment is searched. `6 at 2@a` means segment 6 on worker 2, whose address is `a`.
 fn describe(view: &ShardView) -> String {
     let describe_segment = |segment: ViewedSegment<'_>| match segment.place {
-        Place::Growing => format!("{} grows", segment.id),
-        Place::Leader => format!("{} here", segment.id),
-        Place::Node(node) => format!("{} at {}{}", segment.id, node.worker_id, node.address),
+        Place::Growing => format!("{} growing", segment.id),
+        Place::Leader => format!("{} on leader", segment.id),
+        Place::Node(node) => format!("{} at {}@{}", segment.id, node.worker_id, node.address),
         Place::Nobody => format!("{} nowhere", segment.id),
     };
     view.segments()
@@ -60,17 +61,17 @@ fn a_view_follows_its_updates() {
         (
             "initial view",
             update(true, 9, vec![segment(5, Growing, 0), segment(6, Node, 2)], &[]),
-            "5 grows, 6 at 2a",
+            "5 growing, 6 at 2@a",
         ),
         (
             "segment 5 is flushed",
             update(false, 9, vec![segment(5, Leader, 0)], &[]),
-            "5 here, 6 at 2a",
+            "5 on leader, 6 at 2@a",
         ),
         (
             "node 3 loads segment 5, and 6 is compacted into 11",
             update(false, 12, vec![segment(5, Node, 3), segment(11, Node, 2)], &[6]),
-            "5 at 3a, 11 at 2a",
+            "5 at 3@a, 11 at 2@a",
         ),
         (
             "a node changes its address",
@@ -78,12 +79,12 @@ fn a_view_follows_its_updates() {
                 nodes: vec![node(3, "b")],
                 ..update(false, 12, vec![], &[])
             },
-            "5 at 3b, 11 at 2a",
+            "5 at 3@b, 11 at 2@a",
         ),
         (
             "no node has segment 5 any more",
             update(false, 12, vec![segment(5, Nobody, 0)], &[]),
-            "5 nowhere, 11 at 2a",
+            "5 nowhere, 11 at 2@a",
         ),
         (
             "segment 5 is on an unknown node",
@@ -91,12 +92,12 @@ fn a_view_follows_its_updates() {
                 nodes: vec![],
                 ..update(false, 12, vec![segment(5, Node, 9)], &[])
             },
-            "5 nowhere, 11 at 2a",
+            "5 nowhere, 11 at 2@a",
         ),
         (
             "replaced by a full view",
             update(true, 20, vec![segment(5, Node, 3)], &[]),
-            "5 at 3a",
+            "5 at 3@a",
         ),
     ];
     let mut view = ShardView::default();
@@ -125,7 +126,7 @@ fn rows_from_the_channel_are_searched_on_the_shard_leader_until_a_node_loads_the
         (11, true, "a segment newer than the view"),
     ];
     for (id, want, name) in cases {
-        assert_eq!(view.is_here(id), want, "{name}");
+        assert_eq!(view.is_here(id), want, "searched on the leader: {name}");
     }
 }
 
@@ -134,7 +135,7 @@ fn unreferenced_nodes_are_removed() {
     let mut view = ShardView::default();
     for worker in 1..1_000 {
         view.apply(update(false, 9, vec![segment(5, ProtoPlace::Node, worker)], &[]));
-        assert_eq!(describe(&view), format!("5 at {worker}a"));
+        assert_eq!(describe(&view), format!("5 at {worker}@a"));
     }
     assert!(view.nodes.len() <= 2, "{:?}", view.nodes);
 }
@@ -158,7 +159,7 @@ fn updates_are_published_together_and_old_views_do_not_change() {
     views.add_pending(vec![update(false, 9, vec![segment(5, ProtoPlace::Node, 2)], &[])]);
     assert_eq!(
         describe(&handle.view()),
-        "5 here",
+        "5 on leader",
         "a pending update is not visible"
     );
     views.add_pending(vec![update(
@@ -168,12 +169,12 @@ fn updates_are_published_together_and_old_views_do_not_change() {
         &[],
     )]);
     views.publish(|_| true);
-    assert_eq!(describe(&handle.view()), "5 at 2a, 6 grows");
-    assert_eq!(describe(&before), "5 here");
+    assert_eq!(describe(&handle.view()), "5 at 2@a, 6 growing");
+    assert_eq!(describe(&before), "5 on leader");
     views.add_pending(vec![update(false, 9, vec![], &[5])]);
     views.discard_pending();
     views.publish(|_| true);
-    assert_eq!(describe(&handle.view()), "5 at 2a, 6 grows");
+    assert_eq!(describe(&handle.view()), "5 at 2@a, 6 growing");
     views.publish(|_| false);
     assert!(
         handle.view.has_changed().is_err(),

@@ -16,7 +16,7 @@ pub(crate) struct AttemptLog {
     has_effect: bool,
     in_flight: bool,
     may_be_executed: bool,
-    errors: BTreeMap<String, (u32, String)>,
+    errors: BTreeMap<String, (u32, String)>, // By address: the number of failures, and the last error.
 }
 
 impl AttemptLog {
@@ -29,7 +29,6 @@ impl AttemptLog {
         }
     }
 
-    /// Records that an attempt was sent.
     pub(crate) fn started(&mut self) {
         self.in_flight = true;
     }
@@ -92,8 +91,7 @@ mod tests {
     #[test]
     fn the_outcome_is_unknown_if_any_attempt_may_have_executed() {
         use Outcome::{NotExecuted, Unknown};
-        // `Some(true)`: an attempt that may have been executed. `Some(false)`: one that was not. `None`: one
-        // in flight.
+        // Attempts: `Some(true)` may have been executed, `Some(false)` was not, and `None` is in flight.
         let cases: &[(&str, bool, &[Option<bool>], Outcome)] = &[
             ("no attempt", true, &[], NotExecuted),
             (

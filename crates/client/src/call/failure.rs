@@ -29,11 +29,11 @@ pub(crate) enum Failure {
     /// The cluster does not know the client id in the request id.
     ClientUnknown,
     /// The cluster has evicted the cached result of this request id.
-    RequestForgotten,
+    ResultEvicted,
     /// An error that no retry changes.
     Final(Error),
     /// The server does not know the method, or its response cannot be decoded.
-    Foreign(Error),
+    Protocol(Error),
 }
 
 impl Failure {
@@ -41,21 +41,20 @@ impl Failure {
         match decode_detail(status) {
             Ok(Some(kind)) => Self::of_detail(kind, status),
             Ok(None) => Self::of_code(status),
-            Err(error) => Self::Foreign(Error::Protocol {
+            Err(error) => Self::Protocol(Error::Protocol {
                 message: format!("cannot decode a response: {}", describe_status(status)),
                 source: Some(Box::new(error)),
             }),
         }
     }
 
-    /// Whether an attempt that failed in this way may have been executed.
     pub(crate) fn may_be_executed(&self) -> bool {
         match self {
-            Self::Lost | Self::Foreign(_) => true,
+            Self::Lost | Self::Protocol(_) => true,
             Self::Redirected(_)
             | Self::Overloaded { .. }
             | Self::ClientUnknown
-            | Self::RequestForgotten
+            | Self::ResultEvicted
             | Self::Final(_) => false,
         }
     }
@@ -80,7 +79,7 @@ impl Failure {
             }
             Kind::Refused(rejected) => match rejected.reason() {
                 v1::Reason::ClientUnknown => Self::ClientUnknown,
-                v1::Reason::RequestForgotten => Self::RequestForgotten,
+                v1::Reason::RequestForgotten => Self::ResultEvicted,
                 reason => Self::Final(Error::Refused {
                     reason,
                     message: truncate(status.message()),
@@ -91,7 +90,8 @@ impl Failure {
     }
 
     fn of_code(status: &Status) -> Self {
-        // Only a status created locally has a source. It means that the transport failed, whatever the code.
+        // Only a status that tonic created in this process has a source, which means that the transport
+        // failed.
         let is_local = status.source().is_some();
         match status.code() {
             Code::Unimplemented
@@ -104,7 +104,7 @@ impl Failure {
             | Code::OutOfRange
                 if !is_local =>
             {
-                Self::Foreign(Error::protocol(describe_status(status)))
+                Self::Protocol(Error::protocol(describe_status(status)))
             }
             _ => Self::Lost,
         }
@@ -204,27 +204,22 @@ mod tests {
             (
                 "the cached result was evicted",
                 rejected(v1::Reason::RequestForgotten),
-                "RequestForgotten",
+                "ResultEvicted",
                 false,
             ),
             ("plain unavailable", Status::unavailable("bye"), "Lost", true),
             ("cancelled by a dying server", Status::cancelled(""), "Lost", true),
             (
-                "a fault of the server",
+                "an internal server error",
                 Status::internal("panicked"),
                 "Lost",
                 true,
             ),
-            (
-                "a deadline of the server",
-                Status::deadline_exceeded(""),
-                "Lost",
-                true,
-            ),
+            ("a server timeout", Status::deadline_exceeded(""), "Lost", true),
             ("a proxy's limit", Status::resource_exhausted(""), "Lost", true),
             ("a broken connection", local_status(Code::Unknown), "Lost", true),
             (
-                "a broken connection, other code",
+                "a broken connection with a code that a server could send",
                 local_status(Code::PermissionDenied),
                 "Lost",
                 true,
@@ -232,13 +227,13 @@ mod tests {
             (
                 "a server that is not Quorate",
                 Status::unimplemented("what?"),
-                "Foreign(Protocol { message: \"Unimplemented, what?\"",
+                "Protocol(Protocol { message: \"Unimplemented, what?\"",
                 true,
             ),
             (
-                "garbage for details",
+                "undecodable error details",
                 Status::with_details(Code::Aborted, "x", vec![0xff; 9].into()),
-                "Foreign(Protocol { message: \"cannot decode a response: Aborted, x\"",
+                "Protocol(Protocol { message: \"cannot decode a response: Aborted, x\"",
                 true,
             ),
         ];

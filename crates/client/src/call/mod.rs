@@ -32,8 +32,8 @@ use crate::status_text::describe_status;
 use crate::topology::{Route, Topology};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 
-/// This margin is added to the timeout that a replica gets. Otherwise both timers would expire together, and
-/// the caller would get the transport's timeout error instead of the call's.
+/// This margin is added to the gRPC timeout that is sent to a replica. Otherwise that timeout and the call's
+/// deadline would expire together, and the caller would get the transport's less informative error.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(100);
 
 pub(crate) type Attempt<A> = BoxFuture<'static, Result<Response<A>, Status>>;
@@ -80,17 +80,14 @@ pub(crate) enum Effect {
     Once,
 }
 
-/// The method, target and timeout of a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallOptions {
     /// The gRPC method: `/package.Service/Method`.
     path: &'static str,
-    /// The method's name, for messages.
     pub(crate) name: &'static str,
     pub(crate) target: Target,
     pub(crate) effect: Effect,
     pub(crate) started: Instant,
-    /// How long the caller waits.
     pub(crate) call_timeout: Duration,
 }
 
@@ -146,7 +143,7 @@ pub(crate) fn check_size(message: &impl prost::Message) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs calls against the replicas of a topology.
+/// Runs calls against the replicas that `topology` knows and is connected to.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) topology: Arc<Topology>,
@@ -257,7 +254,7 @@ impl Caller {
         status: &Status,
     ) -> Result<(), Stop> {
         let failure = Failure::of(status);
-        let unknown_before = attempt_log.may_be_executed();
+        let maybe_executed = attempt_log.may_be_executed();
         attempt_log.failed(&route.address, describe_status(status), failure.may_be_executed());
         match failure {
             Failure::Redirected(hint) => router.redirected(route, hint, &self.topology),
@@ -269,25 +266,25 @@ impl Caller {
                 self.check_retryable(options, attempt_log, &describe_status(status))?;
             }
             Failure::ClientUnknown => return Err(Stop::RequestIdRejected { client_unknown: true }),
-            Failure::RequestForgotten => {
+            Failure::ResultEvicted => {
                 return Err(Stop::RequestIdRejected {
                     client_unknown: false,
                 });
             }
-            // Retry, because an earlier attempt may have been executed, and only a result from the state
-            // machine can show whether it was.
-            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
-                if unknown_before =>
+            // This error arose before the state machine saw the request, so it does not show whether an
+            // earlier attempt was executed. Retry to find out.
+            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Protocol(_)
+                if maybe_executed =>
             {
                 router.failed(route)
             }
             Failure::Final(error) => return Err(Stop::Error(error)),
-            // A leader that does not know the method will not learn it before the deadline. If a call for the
-            // leader got this error from another replica, it is retried.
-            Failure::Foreign(error) if route.is_leader || options.target != Target::Leader => {
+            // A protocol error, such as an unknown method, is final, unless the call is meant for the leader
+            // and another replica returned the error.
+            Failure::Protocol(error) if route.is_leader || options.target != Target::Leader => {
                 return Err(Stop::Error(error));
             }
-            Failure::Foreign(_) => router.failed(route),
+            Failure::Protocol(_) => router.failed(route),
         }
         Ok(())
     }

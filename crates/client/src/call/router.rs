@@ -14,16 +14,16 @@ use tokio::time::{sleep, timeout};
 
 use crate::topology::{Leader, Route, Topology, View};
 
-/// How long a request first waits for a new leader to be reported before it is sent to another replica. The
-/// report may be late, because replicas notify their clients one by one. The pause grows each time.
+/// How long a call for the leader waits to learn of a new leader before it tries another replica. Replicas
+/// notify their clients one by one, so the notification may be late. Each further pause is longer.
 const LEADER_PAUSE_FIRST: Duration = Duration::from_millis(5);
-/// The first pause of all other calls and streams.
+/// The initial retry pause for other targets, and after [`Router::with_longer_pause`].
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long an attempt may still get its response after it is superseded by a leader change or a lost
-/// connection. A graceful leadership transfer finishes the requests in flight within this time, and a broken
-/// connection fails them at once. A repeatable attempt gets no grace: an old leader that is dead or does not
-/// know its successor sends nothing, and even the shortest timer would add 2 ms to the failover.
+/// How long an attempt that must not be repeated may still get its response after a leader change or a lost
+/// connection has superseded it. A graceful leadership transfer finishes its requests within this time. A
+/// repeatable attempt is resent at once instead, because even the shortest timer would add 2 ms to a
+/// failover.
 const SUPERSEDED_GRACE: Duration = Duration::from_millis(25);
 
 /// Which replicas may serve a call.
@@ -31,20 +31,17 @@ const SUPERSEDED_GRACE: Duration = Duration::from_millis(25);
 pub(crate) enum Target {
     /// The leader; other replicas redirect.
     Leader,
-    /// Any replica.
     Any,
-    /// Only this replica.
     Node(NodeId),
 }
 
-/// The routing state of one call or stream.
 #[derive(Debug)]
 pub(crate) struct Router {
     views: watch::Receiver<Arc<View>>,
     target: Target,
     /// The leader version (a counter of changes to the cached leader) when an attempt at the leader failed.
     failed_version: Option<u64>,
-    /// The replica that was last tried without being the cached leader.
+    /// The replica of the last attempt that was not addressed to the cached leader.
     last_tried: Option<NodeId>,
     /// Attempts in a row that failed, for [`Target::Any`].
     failures: usize,
@@ -59,8 +56,7 @@ pub(crate) enum AttemptResult<T> {
     Completed(T),
     /// The attempt was abandoned, because the leader changed or its connection is gone.
     Superseded,
-    /// The client was closed.
-    Closed,
+    Closed, // The client was closed.
 }
 
 impl Router {
@@ -88,7 +84,7 @@ impl Router {
         self
     }
 
-    /// For reconnect storms: waits longer for a new leader to be reported before it tries another replica.
+    /// Waits longer for a new leader before trying another replica, for streams that all reconnect at once.
     pub(crate) fn with_longer_pause(mut self) -> Self {
         self.pause_first = PAUSE_FIRST;
         self
@@ -179,8 +175,8 @@ impl Router {
         }
     }
 
-    /// Waits for `delay` before an attempt at `route`. Any newer leader version supersedes the attempt, even
-    /// one for the same replica, because the delay was chosen for the old one.
+    /// Waits for `delay` before an attempt at `route`. Any change of the cached leader, even a re-election of
+    /// the same replica, supersedes the attempt, because the delay was chosen for the previous leader.
     pub(crate) async fn delay_attempt(&mut self, route: &Route, delay: Duration) -> AttemptResult<()> {
         let newer = async {
             loop {
@@ -228,7 +224,7 @@ impl Router {
     async fn next_leader(&mut self) -> Option<Route> {
         let pause = sleep(self.pause());
         tokio::pin!(pause);
-        let mut paused = false;
+        let mut pause_over = false;
         loop {
             let view = self.view()?;
             if let Some(leader) = view
@@ -238,7 +234,7 @@ impl Router {
             {
                 return Some(leader.clone());
             }
-            if let Some(other) = self.next_other(&view).filter(|_| paused) {
+            if let Some(other) = self.next_other(&view).filter(|_| pause_over) {
                 self.last_tried = Some(other.node);
                 self.failed_version = None;
                 return Some(other);
@@ -246,8 +242,8 @@ impl Router {
             tokio::select! {
                 biased;
                 changed = self.views.changed() => changed.ok()?,
-                () = &mut pause, if !paused => {
-                    paused = true;
+                () = &mut pause, if !pause_over => {
+                    pause_over = true;
                     self.pauses = self.pauses.saturating_add(1);
                 }
             }

@@ -24,7 +24,7 @@ impl CatalogCollection {
     /// Whether a partition is loaded or being loaded. `GetLoadState` reports the progress.
     #[must_use]
     pub fn is_loaded(&self, partition_id: u64) -> bool {
-        // With `all_but`, the list holds the partitions that are not loaded.
+        // If `all_but` is set, `partition_ids` lists the partitions that are not loaded.
         self.load
             .as_ref()
             .is_some_and(|load| load.partition_ids.contains(&partition_id) != load.all_but)

@@ -18,12 +18,12 @@ pub(super) struct CatalogLookup {
     /// Collection ids by database id, then by name or alias.
     names: HashMap<u64, HashMap<String, u64>>,
     collections: HashMap<u64, Entry>,
-    /// Live query nodes by the epoch of their session.
+    /// Query nodes by the epoch of their session, which is unique in the cluster.
     nodes: HashMap<u64, Node>,
 }
 
-/// A collection and its shard leaderships. Events for its partitions, indexes and leaderships may arrive
-/// before it is created or after it is dropped.
+/// A collection, and which query nodes lead its shards. Events for its partitions, indexes and leaders may
+/// arrive before it is created or after it is dropped; its cached id is 0 then.
 #[derive(Debug, Default)]
 struct Entry {
     cached: Arc<CatalogCollection>,
@@ -165,11 +165,11 @@ impl CatalogLookup {
                 entry
                     .leaderships
                     .retain(|other| identity(other) != identity(&leadership));
-                let leads_more = entry
+                let still_leads = entry
                     .leaderships
                     .iter()
                     .any(|other| other.epoch == leadership.epoch);
-                if let Some(node) = self.nodes.get_mut(&leadership.epoch).filter(|_| !leads_more) {
+                if let Some(node) = self.nodes.get_mut(&leadership.epoch).filter(|_| !still_leads) {
                     node.led_collections.remove(&leadership.collection_id);
                     if node.is_empty() {
                         self.nodes.remove(&leadership.epoch);
@@ -189,8 +189,7 @@ impl CatalogLookup {
         }
     }
 
-    /// Returns a collection for modification. Copies on write, so the results of earlier lookups do not
-    /// change.
+    /// Copies on write, so that the results of earlier lookups do not change.
     fn collection_mut(&mut self, id: u64) -> &mut CatalogCollection {
         Arc::make_mut(&mut self.collections.entry(id).or_default().cached)
     }
@@ -222,6 +221,7 @@ impl CatalogLookup {
             let live = of_shard.filter_map(|leadership| {
                 Some((leadership, self.nodes.get(&leadership.epoch)?.worker.as_ref()?))
             });
+            // During a handover, prefer the successor to the leader that is leaving.
             let (leadership, worker) = live.min_by_key(|(leadership, _)| leadership.leaving)?;
             let node = Some(v1::QueryNode {
                 worker_id: leadership.worker_id,

@@ -87,7 +87,7 @@ fn session(epoch: u64, name: &str) -> Kind {
     })
 }
 
-/// A node leads a shard of collection 7.
+/// The query node whose session has this epoch leads a shard of collection 7. `leaving` marks a handover.
 fn leads(epoch: u64, (replica_id, shard): (u64, u32), leaving: bool) -> Kind {
     Kind::ShardLeadership(v1::ShardLeadership {
         collection_id: 7,
@@ -99,7 +99,7 @@ fn leads(epoch: u64, (replica_id, shard): (u64, u32), leaving: bool) -> Kind {
     })
 }
 
-/// Formats the leader of each replica, shard by shard.
+/// Formats the shard leaders as `REPLICA:NODE`, with `|` between shard 0 and shard 1.
 fn leaders(lookup: &CatalogLookup) -> String {
     let cached = lookup.get(7).expect("collection 7");
     let shards = cached.shard_leaders.iter().map(|shard| {
@@ -115,10 +115,11 @@ fn leaders(lookup: &CatalogLookup) -> String {
 #[test]
 fn collections_are_found_by_their_current_names_and_aliases() {
     let (default, books) = (database(1, "default"), collection(7, "books", &["b"]));
+    // Each step ends with names and the collection ids that they must resolve to; 0 means not found.
     let steps: Vec<(&str, Vec<v1::Event>, &[(&str, u64)])> = vec![
-        ("nothing", vec![], &[("books", 0)]),
+        ("an empty catalog", vec![], &[("books", 0)]),
         (
-            "created",
+            "a collection is created",
             vec![new(default.clone()), new(books.clone())],
             &[("books", 7), ("b", 7), ("c", 0)],
         ),
@@ -131,7 +132,7 @@ fn collections_are_found_by_their_current_names_and_aliases() {
             &[("books", 7), ("b", 8), ("maps", 8)],
         ),
         (
-            "renamed",
+            "a collection is renamed",
             vec![event(
                 Some(collection(7, "books", &[])),
                 Some(collection(7, "old_books", &[])),
@@ -144,7 +145,7 @@ fn collections_are_found_by_their_current_names_and_aliases() {
             &[("old_books", 7), ("b", 8)],
         ),
         (
-            "dropped",
+            "a collection is dropped",
             vec![gone(collection(8, "maps", &["b"]))],
             &[("maps", 0), ("b", 0), ("old_books", 7)],
         ),
@@ -191,7 +192,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             "31:q1 | 31:q1 32:q2",
         ),
         (
-            "a successor leads too",
+            "q3 takes over shard 0 while q1 is leaving",
             vec![
                 new(session(3, "q3")),
                 new(leads(3, shard_0, false)),
@@ -205,7 +206,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             "31:q1 | 31:q1 32:q2",
         ),
         (
-            "a node is started again under its name",
+            "q1 restarts with a new session",
             vec![gone(session(1, "q1")), new(session(4, "q1"))],
             " | 32:q2",
         ),
@@ -234,7 +235,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
 }
 
 /// All the resources of one loaded and indexed collection.
-fn everything() -> Vec<Kind> {
+fn all_resources() -> Vec<Kind> {
     vec![
         database(1, "default"),
         collection(7, "books", &["b"]),
@@ -250,9 +251,9 @@ fn everything() -> Vec<Kind> {
 
 #[test]
 fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
-    let count = everything().len();
+    let count = all_resources().len();
     for rotation in 0..count {
-        let mut events = everything();
+        let mut events = all_resources();
         events.rotate_left(rotation);
         if rotation % 2 == 1 {
             events.reverse();

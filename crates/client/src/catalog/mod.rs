@@ -20,9 +20,9 @@ use lookup::CatalogLookup;
 use state::CacheState;
 pub(crate) use sync::CatalogSync;
 
-/// The default limit on staleness: three times the longest silence of a healthy cluster.
+/// The default limit on staleness. A healthy watch gets a message at least every five seconds.
 const AGE_MAX: Duration = Duration::from_secs(15);
-/// A waiter requests its revision again after this time, in case another waiter's request replaced it.
+/// [`Catalog::reached`] repeats its request for a revision this often, as another caller's may replace it.
 const REPEAT_REQUEST_AFTER: Duration = Duration::from_millis(500);
 
 /// An in-memory cache of the catalog, for proxies that look up collections on every request.
@@ -60,9 +60,8 @@ pub struct Catalog {
 pub struct CatalogStatus {
     /// The cache includes all changes up to this revision; 0 before the initial state has arrived.
     pub revision: u64,
-    /// The cache includes all changes older than this, provided that the network is healthy. It is at most
-    /// five seconds while the cache is connected to the cluster, and `None` until the cache has caught up for
-    /// the first time.
+    /// How stale the cache may be, provided that the network is healthy. It is at most five seconds while the
+    /// cache is connected to the cluster, and `None` until the cache has caught up for the first time.
     pub age: Option<Duration>,
 }
 

@@ -1,14 +1,13 @@
 //! The contents of the catalog cache, and their revision.
 //!
-//! Lookups see one complete revision, which never decreases. While the full state is delivered again, the old
-//! contents stay visible.
+//! Lookups see one complete revision, which never decreases. While the watch resends the full state after a
+//! compaction, the old contents stay visible.
 
 use tokio::time::Instant;
 
 use super::lookup::CatalogLookup;
 use crate::watch::WatchItem;
 
-/// The cached catalog at one revision.
 #[derive(Debug, Default)]
 pub(super) struct CacheState {
     pub(super) lookup: CatalogLookup,
@@ -18,7 +17,7 @@ pub(super) struct CacheState {
     pub(super) complete_at: Option<Instant>,
     /// Why the watch is failing, if that is known.
     pub(super) last_error: Option<String>,
-    /// Replaces `lookup` once it is complete and at least as new.
+    /// The resent full state. It replaces `lookup` once it is complete and at least as new.
     rebuilding: Option<CatalogLookup>,
 }
 
@@ -37,8 +36,7 @@ impl CacheState {
                     self.rebuilding.as_mut().unwrap_or(&mut self.lookup).apply(events);
                 }
                 WatchItem::Reset => self.rebuilding = Some(CatalogLookup::default()),
-                // `revision` already covers `Synced`, and `Compacted` is only for watches that end on
-                // compaction.
+                // `revision` implies `Synced`. This watch restarts on compaction, so it gets no `Compacted`.
                 WatchItem::Synced { .. } | WatchItem::Compacted { .. } => {}
             }
         }

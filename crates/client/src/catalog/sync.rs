@@ -1,7 +1,7 @@
 //! The task that applies watch events to the catalog cache.
 //!
-//! When a caller waits for a revision, the task reopens the watch with that revision, so that the replica
-//! reports it at once.
+//! A replica reports a revision without matching events only periodically. So when a caller waits for a
+//! revision, the task reopens the watch with that revision, and the replica reports it at once.
 
 use std::sync::Arc;
 use std::time::Duration;

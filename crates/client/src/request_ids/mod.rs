@@ -15,7 +15,7 @@
 //! 2. An attempt may arrive after its call has ended. If the number was executed or is below the floor, the
 //!    attempt is not executed. Otherwise it may be executed once, and the caller has been given an unknown
 //!    outcome.
-//! 3. After "client unknown" or "request forgotten", a write gets a new number only if a replica reported
+//! 3. After its client id or cached result was evicted, a write gets a new number only if replicas reported
 //!    every earlier attempt as not executed. Otherwise the caller gets
 //!    [`Outcome::Unknown`](crate::Outcome::Unknown).
 //! 4. A cancelled attempt counts as possibly executed.
@@ -49,7 +49,6 @@ use crate::error::Error;
 use crate::write_request::Unary;
 use sequences::SequenceTracker;
 
-/// Encodes a write with this request id.
 type Encode<'a> = &'a (dyn Fn(v1::RequestId) -> Bytes + Sync);
 
 /// The most request ids that one write may use. A write gets a new id only after the cluster rejected its
@@ -61,18 +60,15 @@ pub(crate) const REQUEST_IDS_MAX: u32 = 4;
 pub(crate) struct RequestIds {
     caller: Caller,
     current: Mutex<Option<Arc<Registered>>>,
-    /// The caller that holds the permit registers the client, and the others wait. If it gives up, the next
-    /// one takes over.
+    /// The caller with the permit registers the client. The others wait, and one takes over if it gives up.
     registration: Semaphore,
 }
 
-/// A registered client id and its sequence numbers.
 #[derive(Debug)]
 struct Registered {
     client: ClientId,
     sequences: Mutex<SequenceTracker>,
-    /// How many more numbers may be issued before the floor must rise. Closed when the cluster has evicted
-    /// the client.
+    /// One permit for each number that may be issued before the floor must rise. It is closed on eviction.
     window: Semaphore,
 }
 
@@ -246,7 +242,6 @@ impl RequestIds {
     }
 }
 
-/// The error for a write that has used [`REQUEST_IDS_MAX`] request ids.
 pub(crate) fn always_unknown_error(call: &str) -> Error {
     Error::protocol(format!(
         "{call}: the cluster registered this client and then rejected it as unknown, {REQUEST_IDS_MAX} times \
@@ -267,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_ids_are_unsettled_than_the_cluster_caches_results() {
+    fn unsettled_ids_are_limited_by_the_size_of_the_result_cache() {
         for (results_max, want) in [(0, 1), (1, 1), (2, 1), (8, 7), (1024, 1023), (u32::MAX, 1023)] {
             let registered = Arc::new(Registered::new(ClientId(1), results_max));
             let unsettled: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
@@ -276,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_span_above_the_floor_is_bounded_not_only_the_count() {
+    fn one_old_unsettled_id_blocks_new_ids_even_if_the_later_ids_are_settled() {
         let registered = Arc::new(Registered::new(ClientId(1), 4));
         let mut unsettled: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
         let oldest = unsettled.remove(0);

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-/// The next sequence number, and the unsettled ones.
 #[derive(Debug)]
 pub(super) struct SequenceTracker {
     next: u64,
@@ -47,7 +46,7 @@ mod tests {
 
     #[test]
     fn the_floor_rises_when_the_oldest_is_settled() {
-        // How many numbers are taken first; then each settled number, with the floor and its rise afterwards.
+        // Each case has the count of issued numbers, then steps of (number to settle, new floor, its rise).
         type Steps = &'static [(u64, u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("settled in order", 3, &[(1, 2, 1), (2, 3, 1), (3, 4, 1)]),

@@ -1,4 +1,4 @@
-//! A candidate for a role, and its builder.
+//! A candidate in the election for a role (a named lease that one process holds at a time), and its builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,7 @@ pub struct Campaign {
 
 /// A candidate for a role. It sends heartbeats in the background, across leader changes.
 ///
-/// Dropping it is like a crash: the successor has to wait for the deadline. [`Self::resign`] hands over at
-/// once.
+/// Dropping it is like a crash: the successor waits for the lease to expire. [`Self::resign`] avoids that.
 #[derive(Debug)]
 pub struct Candidate {
     campaign: Campaign,
@@ -65,8 +64,9 @@ impl Campaign {
         self
     }
 
-    /// Asks a holder of lower priority to stop once it has held the role, and this candidate has been
-    /// eligible, for `hold`, which is at most a day. By default a candidate never preempts.
+    /// Lets this candidate preempt a holder of lower priority, once the holder has had the role for `hold`
+    /// and this candidate has been eligible for as long. `hold` is at most a day. By default it never
+    /// preempts.
     #[must_use]
     pub fn preempt_after(mut self, hold: Duration) -> Self {
         self.request.preempt_after_ms = Some(millis(hold));
@@ -82,7 +82,7 @@ impl Campaign {
 
     /// Registers the candidate, without waiting for the role. Fails with [`Error::Unavailable`], after which it
     /// is safe to try again. Fails with [`Error::Refused`] if a setting is invalid, a limit is reached or the
-    /// cluster's feature level is too low.
+    /// cluster has not been upgraded to support roles.
     pub async fn start(mut self) -> Result<Candidate, Error> {
         self.request.candidate_id = entropy::random_u128().to_be_bytes().to_vec();
         let core = self.handle.core();
@@ -126,8 +126,9 @@ impl Candidate {
         self.shared.state.subscribe()
     }
 
-    /// Sets whether the role may be granted to this candidate. A holder keeps the role until it releases it;
-    /// call this first, or it may get the role straight back.
+    /// Sets whether the role may be granted to this candidate. A holder keeps the role until it releases it.
+    /// To give the role up, become ineligible before [`Self::release`], or the role may be granted again at
+    /// once.
     pub fn set_eligible(&self, eligible: bool) {
         self.shared.update(|state, intent| {
             intent.eligible = eligible;
@@ -135,8 +136,7 @@ impl Candidate {
         });
     }
 
-    /// Changes the [priority](Campaign::priority). A holder keeps the role unless another candidate preempts
-    /// it.
+    /// Changes the [priority](Campaign::priority). A holder keeps the role unless it is preempted.
     pub fn set_priority(&self, priority: u32) {
         self.shared.update(|state, intent| {
             intent.priority = priority;

@@ -1,7 +1,6 @@
 //! The background task that sends a role candidate's heartbeats, which acquire and renew its grant (lease).
 //!
-//! Heartbeats overlap: each is sent on time even if earlier ones have no response, so a stuck one delays
-//! nothing.
+//! Each heartbeat is sent on time even if earlier ones have no response, so a stuck one delays nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +21,14 @@ const HOLDER_HEARTBEATS: u32 = 6;
 const STANDBY_HEARTBEATS: u32 = 3;
 /// How often a candidate asks for a vacant role while the cluster reserves it for a better candidate.
 const VACANT_INTERVAL: Duration = Duration::from_millis(100);
-/// Longer than the server holds a `Wait`.
+/// The timeout of the long poll `Roles.Wait`; longer than the server keeps that call open.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A heartbeat's sequence, when it was first sent, and its result.
 type Completed = (u64, Instant, Result<v1::RoleHeartbeatResponse, Error>);
 
-/// The state that a candidate shares with its task. To change both `state` and `intent`, lock `state` first.
+/// The data that a candidate shares with its task. `intent` has the application's settings for the next
+/// heartbeat. To change both `state` and `intent`, lock `state` first.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) state: watch::Sender<RoleState>,
@@ -85,8 +85,8 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
     let ttl = Duration::from_millis(request.ttl_ms);
     let mut intent = shared.intent.subscribe();
     let mut in_flight = FuturesUnordered::<BoxFuture<'static, Completed>>::new();
-    // Holds at most one `Wait` call.
-    let mut waits = FuturesUnordered::<BoxFuture<'static, bool>>::new();
+    // Holds at most one long poll.
+    let mut polls = FuturesUnordered::<BoxFuture<'static, bool>>::new();
     let (mut due, mut confirmed) = (Instant::now(), request.sequence);
     loop {
         let state = *shared.state.borrow();
@@ -95,8 +95,7 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
             RoleState::Standby | RoleState::Lost(_) => None,
         };
         let deadline = live_grant.map_or(due, |grant| Instant::from_std(grant.deadline));
-        // A lost grant gets no more heartbeats, so that it expires even if its owner hangs and never releases
-        // it.
+        // A lost grant is not renewed, so that it expires even if the application never releases it.
         let is_lost = matches!(state, RoleState::Lost(_));
         tokio::select! {
             biased;
@@ -116,11 +115,11 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
                 } else if response.token == 0 && request.eligible {
                     due = due.min(sent + VACANT_INTERVAL);
                 }
-                if waits.is_empty() {
-                    waits.push(wait(caller.clone(), &request.role, response));
+                if polls.is_empty() {
+                    polls.push(long_poll(caller.clone(), &request.role, response));
                 }
             }
-            Some(has_returned) = waits.next() => if has_returned {
+            Some(poll_succeeded) = polls.next() => if poll_succeeded {
                 due = Instant::now();
             },
             () = sleep_until(due), if !is_lost => {
@@ -136,9 +135,8 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
     }
 }
 
-/// Waits for a change of the grant. Returns false after an error, which the heartbeats will also get and
-/// report.
-fn wait(caller: Caller, role: &str, known: v1::RoleHeartbeatResponse) -> BoxFuture<'static, bool> {
+/// Long-polls until the grant differs from `known`. Returns false on an error; heartbeats report errors.
+fn long_poll(caller: Caller, role: &str, known: v1::RoleHeartbeatResponse) -> BoxFuture<'static, bool> {
     let request = v1::WaitRoleRequest {
         role: role.to_owned(),
         token: known.token,

@@ -1,4 +1,4 @@
-//! Role elections: one of several candidates holds a named role.
+//! Elections for external services: one of several candidates holds a named role, under a lease (a *grant*).
 
 mod candidate;
 mod heartbeats;
@@ -85,7 +85,7 @@ impl Roles {
     }
 
     async fn end_grant(&self, role: &str, to: Option<&str>, revoke: bool) -> Result<v1::RoleInfo, Error> {
-        // The request names the current grant, so that a retry cannot end the successor's grant.
+        // The request carries the current fencing token, so that a retry cannot end the successor's grant.
         let holder = self.get(role).await?.and_then(|role| role.holder);
         let request = v1::TransferRoleRequest {
             role: role.to_owned(),

@@ -1,10 +1,10 @@
-//! A candidate's state, and how responses and time change it.
+//! The state of a candidate in the election for a role, and how heartbeat responses and time change it.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::v1;
 
-/// The right to act in a role.
+/// A lease on a role: the right to act as its only holder until the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Grant {
@@ -29,13 +29,13 @@ pub enum RoleState {
     Lost(Grant),
 }
 
-/// What a candidate's owner has decided, for the next heartbeat.
+/// The settings that the application has chosen, which the next heartbeat sends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Intent {
     pub(super) eligible: bool,
     pub(super) priority: u32,
     pub(super) preempt_after_ms: Option<u64>,
-    /// The last token that was released; 0 for none.
+    /// The fencing token of the last grant that was released; 0 for none.
     pub(super) released: u64,
 }
 
@@ -61,8 +61,8 @@ impl RoleState {
         self.grant().map_or(self, Self::Lost)
     }
 
-    /// Returns the next state. A new grant that cannot be used is released in `intent`, and the owner never
-    /// sees it.
+    /// Returns the state after a heartbeat response. A new grant is released at once, through `intent`, if
+    /// the candidate is ineligible, a stop is requested, or half of the TTL has already passed.
     pub(super) fn after(self, confirmation: Confirmation, now: Instant, intent: &mut Intent) -> Self {
         let Confirmation { response, sent, ttl } = confirmation;
         let renewed = Grant {
@@ -114,7 +114,7 @@ mod tests {
             revoked,
         };
         let held = response(7, true, false, false);
-        let (asked, revoked) = (response(7, true, true, false), response(7, true, true, true));
+        let (stop, revoked) = (response(7, true, true, false), response(7, true, true, true));
         let (old, new) = (grant(3_000), grant(4_000));
         // The heartbeat was sent at 1,000 ms with a TTL of 3,000, and token 5 had been released. Columns:
         // state, response, arrival time in ms, eligible, expected state, expected released token.
@@ -122,12 +122,12 @@ mod tests {
             (Standby, held, 1_400, true, Active(new), 5),
             (Standby, held, 2_500, true, Standby, 7),
             (Standby, held, 1_400, false, Standby, 7),
-            (Standby, asked, 1_400, true, Standby, 7),
+            (Standby, stop, 1_400, true, Standby, 7),
             (Standby, response(5, true, false, false), 1_400, true, Standby, 5),
             (Standby, response(7, false, false, false), 1_400, true, Standby, 5),
             (Active(old), held, 2_999, false, Active(new), 5),
             (Active(old), held, 3_000, true, Lost(old), 5),
-            (Active(old), asked, 1_400, true, Stopping(new), 5),
+            (Active(old), stop, 1_400, true, Stopping(new), 5),
             (Active(old), revoked, 1_400, true, Stopping(old), 5),
             (
                 Active(old),

@@ -1,4 +1,4 @@
-//! One attempt to open or resume a session's stream.
+//! Makes one attempt to *attach*: to open the stream to the leader that starts or resumes a worker's session.
 
 use std::time::Duration;
 
@@ -14,13 +14,11 @@ use crate::error::Error;
 use crate::status_text::describe_status;
 use crate::topology::{Leader, Route, Topology};
 
-/// If the leader does not respond within this time, the attempt is retried, perhaps at another replica. This
-/// is longer than a leader spends on the request: a client that disconnects from a busy leader looks like a
-/// dead worker, and loses the session that it was about to resume. A dead connection or a leader change is
-/// detected much sooner.
+/// If the leader does not respond within this time, the attempt is retried, perhaps at another replica. It
+/// exceeds the leader's own timeout, because a busy leader treats a disconnect as the worker's death and ends
+/// the session. A dead connection or a leader change is detected much sooner.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
-/// The capacity of a stream's request queue. Keepalives are rare, so a full queue means that the stream is
-/// stuck.
+/// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
 pub(super) const REQUEST_QUEUE_MAX: usize = 8;
 
 pub(super) struct Attached {
@@ -46,8 +44,8 @@ pub(super) enum Attempt {
 
 /// Why the server closed a session's stream.
 pub(super) enum CloseReason {
-    Closed,
-    Fenced,
+    Closed, // The client asked to close the session.
+    Fenced, // The cluster has ended the session.
     /// The leader changed; the hint names the new one, if it is known.
     Moved(Option<Leader>),
 }
@@ -158,8 +156,8 @@ async fn handle_failure(
             ..
         }) if resumes => return Attempt::Fenced,
         Failure::Final(error) => return Attempt::Rejected(error),
-        Failure::Foreign(error) if route.is_leader => return Attempt::Rejected(error),
-        Failure::Foreign(_) | Failure::Lost | Failure::ClientUnknown | Failure::RequestForgotten => {
+        Failure::Protocol(error) if route.is_leader => return Attempt::Rejected(error),
+        Failure::Protocol(_) | Failure::Lost | Failure::ClientUnknown | Failure::ResultEvicted => {
             router.failed(route);
         }
     }

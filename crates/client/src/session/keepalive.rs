@@ -24,27 +24,24 @@ use crate::topology::Leader;
 /// A request to close the session. The task responds when the cluster has closed it.
 pub(super) type Close = oneshot::Sender<()>;
 
-/// Renews one session, and resumes it when its stream is lost.
 pub(super) struct KeepaliveTask {
     pub(super) core: Arc<Core>,
     pub(super) worker: v1::Worker,
     pub(super) id: u64,
     pub(super) epoch: u64,
     pub(super) ttl: Duration,
-    /// After a leader change, sessions spread their resumes over this time. Zero if the cluster did not set
-    /// it.
+    /// After a leader change, the session resumes at a random time within this window; zero if unset.
     pub(super) resume_within: Duration,
     pub(super) tracker: SessionTracker,
     pub(super) states: watch::Sender<SessionState>,
-    pub(super) confirmed: watch::Sender<Instant>,
+    pub(super) confirmed: watch::Sender<Instant>, // The session is known to be alive until this time.
     pub(super) control: mpsc::Receiver<Close>,
     pub(super) closing: Option<Close>,
     /// `None` if the session takes no assignments.
     pub(super) assignments: Option<Arc<SharedAssignments>>,
 }
 
-/// Counts the attempts to resume at the current leader, so that failures at earlier leaders do not delay
-/// them.
+/// Counts the attempts to resume at the current leader, so that the backoff restarts with each new leader.
 #[derive(Default)]
 struct AttemptCounter {
     leader_version: u64,
@@ -75,8 +72,8 @@ fn leader_term(core: &Core) -> Option<(Term, NodeId)> {
 
 enum End {
     Lost(String),
-    Moved(Option<Leader>),
-    Fenced,
+    Moved(Option<Leader>), // The leader changed.
+    Fenced,                // The cluster has ended the session.
     /// The cluster closed the session on request.
     Closed,
     /// The session's handle was dropped, or the client was closed.
@@ -182,7 +179,7 @@ impl KeepaliveTask {
         }
     }
 
-    /// Resumes the session, whose stream was lost under `leader_term`. Returns `None` if the session has
+    /// Resumes the session. `leader_term` is the leader of the lost stream. Returns `None` if the session
     /// ended.
     async fn resume(
         &mut self,
@@ -203,8 +200,7 @@ impl KeepaliveTask {
                     return Some(attached);
                 }
                 Attempt::Attached(other) => {
-                    // The cluster opened a new session instead of resuming ours. Ours is gone, and the new
-                    // one is not wanted.
+                    // The cluster opened a new session instead of resuming this one, so close the new one.
                     let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                     let _ = other.requests.try_send(close);
                     self.fenced();
@@ -228,8 +224,7 @@ impl KeepaliveTask {
         }
     }
 
-    /// Makes one attempt, once a leader is known and after a jittered delay. Returns `None` if the handle is
-    /// gone.
+    /// Makes one attempt to resume, after a jittered delay. Returns `None` if the session handle is gone.
     async fn attempt(
         &mut self,
         router: &mut Router,
@@ -244,7 +239,7 @@ impl KeepaliveTask {
             takes_work: self
                 .assignments
                 .as_ref()
-                .map(|assignments| assignments.take_work()),
+                .map(|assignments| assignments.subscription()),
         };
         let (core, ttl, within) = (Arc::clone(&self.core), self.ttl, self.resume_within);
         let attempt = async {
@@ -253,8 +248,8 @@ impl KeepaliveTask {
             };
             let fraction = entropy::random_fraction();
             let delay = match attempts.next(route.leader_version) {
-                // Use the long delay only with a new leader. If the leader is unchanged, it ends the session
-                // after a short grace period.
+                // Spread out the reconnects only after a leader change. An unchanged leader has seen the
+                // stream break, and ends the session after a short grace period.
                 0 if !within.is_zero() && self::leader_term(&core) != leader_term => {
                     failover_delay(within, fraction)
                 }
@@ -301,7 +296,7 @@ impl KeepaliveTask {
     }
 }
 
-/// Waits for the next request about assignments. Never returns if the session takes none.
+/// Waits for the next request about assignments. Never returns for a session without assignments.
 async fn next_request(assignments: Option<&SharedAssignments>) -> attach_request::Kind {
     match assignments {
         Some(assignments) => assignments.next_request().await,

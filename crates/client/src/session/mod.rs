@@ -139,7 +139,7 @@ impl OpenSession {
             takes_work: self
                 .assignments
                 .as_ref()
-                .map(|assignments| assignments.take_work()),
+                .map(|assignments| assignments.subscription()),
         };
         for failures in 0.. {
             let Some(route) = router.next().await else {

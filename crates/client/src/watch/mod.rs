@@ -203,12 +203,12 @@ impl WatchDriver {
     /// Decides whether to resume elsewhere after a replica has failed with `status`.
     fn handle_failure(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
         match Failure::of(status) {
-            Failure::Final(error) | Failure::Foreign(error) => return Err(error),
+            Failure::Final(error) | Failure::Protocol(error) => return Err(error),
             Failure::Overloaded { .. }
             | Failure::Redirected(_)
             | Failure::Lost
             | Failure::ClientUnknown
-            | Failure::RequestForgotten => {
+            | Failure::ResultEvicted => {
                 tracing::debug!(address = %route.address, error = describe_status(status), "resuming the watch elsewhere");
                 self.router.failed(route);
             }

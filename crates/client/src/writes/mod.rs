@@ -179,7 +179,7 @@ impl Writes {
                 sleep(RETRY_AFTER.mul_f64(0.75 + entropy::random_fraction() / 2.0)).await;
             }
             // The cluster evicted the client or this request's cached result, so a new request id is needed.
-            Failure::ClientUnknown | Failure::RequestForgotten => {
+            Failure::ClientUnknown | Failure::ResultEvicted => {
                 if matches!(failure, Failure::ClientUnknown) {
                     self.handle
                         .core()
@@ -198,7 +198,7 @@ impl Writes {
                 queued.ids_used += 1;
                 queued.request_id = self.handle.core().request_ids.next_id(deadline).await?;
             }
-            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
+            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Protocol(_)
                 if may_have_executed =>
             {
                 return Err(Error::Unavailable {
@@ -209,7 +209,7 @@ impl Writes {
                     ),
                 });
             }
-            Failure::Final(error) | Failure::Foreign(error) => return Err(error),
+            Failure::Final(error) | Failure::Protocol(error) => return Err(error),
         }
         self.submit(queued)
     }

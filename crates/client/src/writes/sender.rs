@@ -239,8 +239,8 @@ impl WriteSender {
             }
             Failure::Lost => router.failed(route),
             // `Foreign`: the server lacks the method or sent an undecodable response.
-            Failure::Foreign(_) if !route.is_leader => router.failed(route),
-            Failure::ClientUnknown | Failure::RequestForgotten | Failure::Final(_) | Failure::Foreign(_) => {
+            Failure::Protocol(_) if !route.is_leader => router.failed(route),
+            Failure::ClientUnknown | Failure::ResultEvicted | Failure::Final(_) | Failure::Protocol(_) => {
                 // The error applies to every write, and each caller decides whether to retry.
                 for submission in self.in_flight.take_all() {
                     drop(submission.reply.send((submission.queued, Err(status.clone()))));

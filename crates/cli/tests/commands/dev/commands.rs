@@ -30,8 +30,8 @@ fn killed_leader_is_replaced_and_the_write_outage_is_reported() {
 
     dev.send_line(&format!("start {first}"));
     dev.wait_for(&format!("replica {first} is back as follower"));
-    // A replica that has just restarted may miss the transfer's timeout, and another becomes the leader.
-    // Repeat the transfer until it succeeds.
+    // A replica that has just restarted may not take over before the transfer times out, and then another
+    // replica becomes the leader. Repeat the transfer until it succeeds.
     let current_leader =
         |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
     while current_leader(&dev) != first {

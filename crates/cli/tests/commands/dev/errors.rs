@@ -1,4 +1,4 @@
-//! Invalid flags, ports and directories cause a clear error, and nothing is started.
+//! Tests that `quorate dev` reports invalid flags, ports and directories clearly, and starts nothing.
 
 use std::process::Command;
 
@@ -17,9 +17,9 @@ fn run(flags: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn invalid_flags_exit_with_2_and_a_helpful_error() {
-    let foreign = tempfile::tempdir().unwrap();
-    std::fs::write(foreign.path().join("thesis.tex"), "").unwrap();
-    let foreign = foreign.path().to_str().unwrap();
+    let unrelated_dir = tempfile::tempdir().unwrap();
+    std::fs::write(unrelated_dir.path().join("thesis.tex"), "").unwrap();
+    let unrelated_dir = unrelated_dir.path().to_str().unwrap();
     let cases: [(&[&str], &str); 6] = [
         (&["--replicas", "2"], "a cluster has 1, 3 or 5 replicas"),
         (&["--profile", "moon"], "choose lan, zone or region"),
@@ -27,7 +27,7 @@ fn invalid_flags_exit_with_2_and_a_helpful_error() {
         (&["--keep", "--dir", "x"], "cannot be used with"),
         (&["--nonsense"], "unexpected argument"),
         (
-            &["--plain", "--dir", foreign],
+            &["--plain", "--dir", unrelated_dir],
             "is not empty and was not created by quorate dev",
         ),
     ];

@@ -35,7 +35,7 @@ fn signals_leave_no_process_and_no_directory() {
 }
 
 #[test]
-fn a_signal_during_the_start_leaves_nothing() {
+fn a_signal_during_startup_leaves_no_process_and_no_directory() {
     let mut dev = DevProcess::start(&[]);
     dev.wait_for("started, pid");
     dev.signal(Signal::INT);
@@ -81,7 +81,7 @@ fn closed_output_stops_the_command() {
 }
 
 #[test]
-fn named_directory_is_kept_and_resumed() {
+fn a_cluster_in_a_named_directory_is_kept_and_can_be_restarted() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("cluster");
     let flags = ["--workers", "2", "--dir", path.to_str().unwrap()];

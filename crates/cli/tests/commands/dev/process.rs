@@ -11,19 +11,16 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Far longer than any step takes, so that a hang fails the test.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A running `quorate dev --plain`.
 pub struct DevProcess {
     child: Child,
     stdin: Option<ChildStdin>,
     lines: Receiver<String>,
-    /// Every line that has been read from its output.
     pub output: Vec<String>,
     /// The command's `TMPDIR`.
     pub temporary: tempfile::TempDir,
 }
 
 impl DevProcess {
-    /// Starts the command with these flags and its own `TMPDIR`.
     pub fn start(flags: &[&str]) -> Self {
         let temporary = tempfile::tempdir().unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -74,8 +71,8 @@ impl DevProcess {
     /// Closes the read end of the command's output, and makes the command print until it notices and exits.
     pub fn close_stdout(&mut self) {
         // The reader thread closes the pipe when it next fails to send a line.
-        let (_, nothing) = channel();
-        self.lines = nothing;
+        let (_, disconnected) = channel();
+        self.lines = disconnected;
         let started_at = Instant::now();
         while self.child.try_wait().unwrap().is_none() {
             assert!(

@@ -13,16 +13,15 @@ use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use super::process::entries;
 
-/// Far longer than any step takes.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Screen {
     child: Child,
-    keys: File,
+    keys: File, // The master side of the pseudo-terminal.
     /// Kept open, so that the terminal outlives the command.
     terminal: File,
     bytes: Receiver<Vec<u8>>,
-    seen: String,
+    unread: String,
     temporary: tempfile::TempDir,
 }
 
@@ -72,7 +71,7 @@ impl Screen {
             keys,
             terminal,
             bytes,
-            seen: String::new(),
+            unread: String::new(),
             temporary,
         }
     }
@@ -82,12 +81,12 @@ impl Screen {
         let started_at = Instant::now();
         let mut from = 0;
         loop {
-            if let Some(at) = self.seen[from..].find(text) {
-                self.seen.drain(..from + at + text.len());
+            if let Some(at) = self.unread[from..].find(text) {
+                self.unread.drain(..from + at + text.len());
                 return;
             }
-            from = self.seen.len().saturating_sub(text.len());
-            while !self.seen.is_char_boundary(from) {
+            from = self.unread.len().saturating_sub(text.len());
+            while !self.unread.is_char_boundary(from) {
                 from -= 1;
             }
             self.read_more(text, started_at);
@@ -100,36 +99,35 @@ impl Screen {
             .bytes
             .recv_timeout(TIMEOUT.saturating_sub(started_at.elapsed()))
         {
-            Ok(bytes) => self.seen.push_str(&String::from_utf8_lossy(&bytes)),
-            Err(error) => panic!("never showed {text:?} ({error}); last output: {:?}", self.seen),
+            Ok(bytes) => self.unread.push_str(&String::from_utf8_lossy(&bytes)),
+            Err(error) => panic!("never showed {text:?} ({error}); last output: {:?}", self.unread),
         }
     }
 
-    /// Waits for `text`, and returns the piece of text after it.
+    /// Waits for `text`, and returns the output that follows it, up to the next escape sequence.
     fn text_after(&mut self, text: &str) -> String {
         self.wait_for(text);
         let started_at = Instant::now();
         loop {
-            if let Some(piece) = piece(&self.seen) {
-                return piece.to_owned();
+            if let Some(run) = first_text_run(&self.unread) {
+                return run.to_owned();
             }
             self.read_more(text, started_at);
         }
     }
 
-    /// Waits until the WORK line satisfies `is_expected`, which gets each worker's number of channels or
-    /// tasks.
+    /// Waits until `is_expected` accepts the screen's WORK line, parsed as channels or tasks per worker.
     fn wait_for_work(&mut self, is_expected: impl Fn(&BTreeMap<String, usize>) -> bool) {
         let started_at = Instant::now();
         loop {
             let line = self.text_after("WORK     ");
             let words: Vec<&str> = line.split_whitespace().collect();
             // A worker's figure is `CHANNELS+SEGMENTS`. Ignore the segment count.
-            let count = |held: &str| held.split('+').next().unwrap().parse::<usize>().unwrap();
-            let held = words
+            let count = |assigned: &str| assigned.split('+').next().unwrap().parse::<usize>().unwrap();
+            let assigned = words
                 .chunks_exact(2)
                 .map(|pair| (pair[0].to_owned(), count(pair[1])));
-            if is_expected(&held.collect()) {
+            if is_expected(&assigned.collect()) {
                 return;
             }
             assert!(
@@ -153,7 +151,7 @@ impl Screen {
             std::thread::sleep(Duration::from_millis(20));
         };
         assert_eq!(status.code(), Some(0));
-        self.wait_for("\u{1b}[?1049l");
+        self.wait_for("\u{1b}[?1049l"); // Leaves the alternate screen.
         assert!(echoes(&self.terminal), "the terminal is still raw");
         assert_eq!(entries(self.temporary.path()).len(), 0);
     }
@@ -166,8 +164,8 @@ impl Drop for Screen {
     }
 }
 
-/// The first piece of text after any escape sequences, once it has arrived completely.
-fn piece(output: &str) -> Option<&str> {
+/// Skips leading escape sequences, and returns the text up to the next one, once that has arrived.
+fn first_text_run(output: &str) -> Option<&str> {
     let mut rest = output;
     while let Some(sequence) = rest.strip_prefix("\u{1b}[") {
         let end = sequence.find(|c: char| c.is_ascii_alphabetic())?;
@@ -186,10 +184,10 @@ fn echoes(terminal: &File) -> bool {
 #[test]
 fn keys_drive_the_screen_and_the_terminal_is_restored() {
     let mut screen = Screen::start(&["--workers", "4"]);
-    screen.wait_for("\u{1b}[?1049h");
+    screen.wait_for("\u{1b}[?1049h"); // Enters the alternate screen.
     screen.wait_for("Ready 4");
     assert!(!echoes(&screen.terminal));
-    screen.press("K");
+    screen.press("K"); // Kills the leader.
     screen.wait_for("(the leader)");
     screen.wait_for("LAST FAILOVER");
     screen.wait_for("clients waited");
@@ -205,15 +203,15 @@ fn assignments_of_a_killed_worker_move_and_return_under_another_leader() {
     let is_fully_assigned = |work: &BTreeMap<String, usize>| {
         ["data-", "query-"].iter().all(|kind| {
             let of_kind = work.iter().filter(|(name, _)| name.starts_with(*kind));
-            of_kind.map(|(_, held)| held).sum::<usize>() == 7
+            of_kind.map(|(_, assigned)| assigned).sum::<usize>() == 7
         })
     };
     screen.wait_for_work(is_fully_assigned);
-    screen.press("w");
+    screen.press("w"); // Kills a worker.
     let killed = screen.text_after("kill -9 worker ");
     // The cluster notices the crash after a second, and the worker restarts after eight.
     screen.wait_for_work(|work| work[&killed] == 0 && is_fully_assigned(work));
-    screen.press("K");
+    screen.press("K"); // Kills the leader.
     screen.wait_for("(the leader)");
     screen.wait_for_work(|work| work[&killed] > 0 && is_fully_assigned(work));
     screen.press("q");

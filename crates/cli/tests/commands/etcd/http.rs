@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 
 use super::*;
 
-/// Sends an HTTP request, and returns the whole response.
 fn request(port: u16, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let length = body.len();
@@ -47,7 +46,7 @@ async fn the_gateway_accepts_alternative_json_encodings_and_large_headers() {
 }
 
 #[tokio::test]
-async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
+async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes() {
     let [clients, peers, metrics] = ports();
     let host = Host::new();
     let line = format!("{} --listen-metrics-urls {}", urls(clients, peers), url(metrics));
@@ -67,8 +66,8 @@ async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
         "etcd_debugging_mvcc_watcher_total 1.0",
         "etcd_cluster_version{cluster_version=\"3.5\"} 1.0",
     ] {
-        let page = || request(metrics, "GET /metrics", "", "");
-        wait_until(sample, async || page().lines().any(|line| line == sample)).await;
+        let scrape = || request(metrics, "GET /metrics", "", "");
+        wait_until(sample, async || scrape().lines().any(|line| line == sample)).await;
     }
     for (accept, is_prometheus_text) in [
         ("text/plain; version=0.0.4", true),
@@ -80,14 +79,14 @@ async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
             false,
         ),
     ] {
-        let page = request(metrics, "GET /metrics", &format!("Accept: {accept}\r\n"), "");
-        let signs = [
-            page.contains("text/plain; version=0.0.4"),
-            page.contains("# HELP etcd_mvcc_put_total "),
-            page.contains("# TYPE etcd_mvcc_put_total counter\n"),
-            !page.ends_with("# EOF\n"),
+        let scrape = request(metrics, "GET /metrics", &format!("Accept: {accept}\r\n"), "");
+        let format_markers = [
+            scrape.contains("text/plain; version=0.0.4"),
+            scrape.contains("# HELP etcd_mvcc_put_total "),
+            scrape.contains("# TYPE etcd_mvcc_put_total counter\n"),
+            !scrape.ends_with("# EOF\n"),
         ];
-        assert_eq!(signs, [is_prometheus_text; 4], "{accept}");
+        assert_eq!(format_markers, [is_prometheus_text; 4], "{accept}");
     }
     for (path, want) in [
         ("/livez/serializable_read", "\r\nok\n"),
@@ -115,7 +114,7 @@ async fn listing_members_without_a_login_needs_a_setting_that_the_log_suggests()
     let default_member = host.start(&urls(clients, peers)).ready();
     enable_auth(&format!("127.0.0.1:{clients}")).await;
     assert_eq!(lists(), ["400", "400"]);
-    wait_until("the hint", async || {
+    wait_until("the log suggests the setting", async || {
         default_member.log().matches("auth.open_member_list").count() == 1
     })
     .await;

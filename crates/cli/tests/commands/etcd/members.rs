@@ -29,7 +29,7 @@ async fn wait_until_listed(port: u16, name: &str, peers: u16, clients: u16) {
 }
 
 #[tokio::test]
-async fn a_member_exits_until_it_is_added_and_is_ready_as_a_learner() {
+async fn a_joining_member_fails_before_member_add_and_starts_as_a_learner_after_it() {
     let host = Host::new();
     let [a_clients, a_peers, b_clients, b_peers] = ports();
     let _a = host
@@ -75,7 +75,7 @@ async fn a_lone_member_changes_its_name_and_both_urls() {
     cluster.member_update(request).await.unwrap();
     drop(old);
 
-    // A clone that is meant to be a second member must not run as a second cluster.
+    // A copied data directory, started as a second member, must fail instead of forming a second cluster.
     let line = format!("--data-dir d --name new {}", urls(new_clients, new_peers));
     let clone = run(host.etcd(&format!(
         "{line} --initial-cluster a={},new={}",
@@ -151,6 +151,7 @@ async fn a_restored_member_needs_only_its_two_ports() {
             .ready();
         assert_eq!(get(clients).await, "restored");
         wait_until_listed(clients, name, peers, clients).await;
+        // Quorate's crash-detection (liveness) connections share the peer port, so no third port is needed.
         let shared = format!("\"liveness_address\":\"127.0.0.1:{peers}\"");
         let members = || json(&host.quorate(&format!("member list {seeds}"))).to_string();
         wait_until("the shared port", async || members().contains(&shared)).await;

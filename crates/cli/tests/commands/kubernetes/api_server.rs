@@ -25,12 +25,12 @@ use crate::test_cluster::quorate;
 #[derive(Default)]
 pub(super) struct State {
     pub(super) replicas: usize,
-    /// The revision of each pod. The pod template's revision is `new`.
+    /// Each pod's `controller-revision-hash`. The pod template's revision is `new`.
     pub(super) revisions: Vec<&'static str>,
-    pub(super) terminating: Option<usize>,
+    pub(super) terminating: Option<usize>, // The ordinal of a pod that is being deleted.
     pub(super) set_annotations: Value,
     pub(super) template_annotations: Value,
-    /// The data of the ConfigMap `q-rebuilds`.
+    /// The data of the ConfigMap `q-rebuilds`, where the reconciler records restores and member removals.
     pub(super) records: BTreeMap<String, Value>,
     /// The metadata of the PersistentVolumeClaims. The uid of a claim is its name.
     pub(super) claims: BTreeMap<String, Value>,

@@ -1,4 +1,4 @@
-//! `quorate kubernetes`, with real replicas and a mock of the Kubernetes API.
+//! Tests of `quorate kubernetes`, with real replicas and a mock of the Kubernetes API.
 
 mod api_server;
 mod prepare;

@@ -1,5 +1,6 @@
 //! Tests of `quorate kubernetes prepare`, the init container. It restores a volume from a backup, or recovers
-//! the cluster from one surviving pod. `key` names the operation, which runs once on each `pending` pod.
+//! the cluster from one surviving pod. `key` names the operation, which runs once on each `pending` pod: it
+//! moves the old data to `replaced/KEY`, and writes the marker `KEY.done`.
 
 use std::fs;
 use std::path::Path;
@@ -129,7 +130,7 @@ fn other_pods_keep_their_data_until_the_survivor_has_been_recovered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_restore_does_not_run_when_its_file_arrives() {
+async fn a_restore_that_failed_for_a_missing_backup_is_not_retried_once_the_file_exists() {
     let backups = tempfile::tempdir().unwrap();
     let file = backups.path().join("late.snap");
     let restore = ["--restore", file.to_str().unwrap()];
@@ -192,7 +193,7 @@ async fn a_copied_volume_is_recovered_at_its_own_address_despite_its_done_marker
         assert_eq!(restored.code, Some(0), "{restored:?}");
         fs::write(volume.join("k.done"), "").unwrap();
     }
-    let state = || {
+    let id_and_address = || {
         let recovery = Recovery::open(&survivor.join("data"), &MemberName::new("q-0").unwrap()).unwrap();
         (
             recovery.identity().cluster,
@@ -210,11 +211,12 @@ async fn a_copied_volume_is_recovered_at_its_own_address_despite_its_done_marker
             );
             assert_eq!(output.code, Some(0), "{output:?}");
         }
-        (state(), other.join("data").exists())
+        (id_and_address(), other.join("data").exists())
     };
-    let original = state();
+    // In the original DNS domain, the done marker skips the recovery. In a new domain, it runs once.
+    let original = id_and_address();
     assert_eq!(recover("q.test"), (original.clone(), true));
-    let (copy, has_data) = recover("q.drill");
-    assert!(copy.0 != original.0 && copy.1 == "q-0.q.drill:2380" && !has_data);
-    assert_eq!(recover("q.drill"), (copy, false));
+    let (copy, has_data) = recover("q.copy");
+    assert!(copy.0 != original.0 && copy.1 == "q-0.q.copy:2380" && !has_data);
+    assert_eq!(recover("q.copy"), (copy, false));
 }

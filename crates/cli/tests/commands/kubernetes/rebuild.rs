@@ -1,4 +1,6 @@
-//! Tests of when the Kubernetes reconciler's restore from a backup starts, continues or is cancelled.
+//! Tests of when the Kubernetes reconciler starts, continues or cancels a restore from a backup (a
+//! *rebuild*). `preflight` runs before a Helm upgrade. A restore's progress record lists the pods that are
+//! still `pending`.
 
 use std::path::Path;
 
@@ -11,7 +13,7 @@ use crate::test_cluster::{quorate, run};
 const NAME: &str = "restore-k.test";
 const PODS: [&str; 3] = ["q-0", "q-1", "q-2"];
 
-/// A StatefulSet whose template asks for a restore.
+/// Mocks a StatefulSet whose pod template asks for a restore. Its pods are up to date if `revision` is `new`.
 async fn with_restore(revision: &'static str) -> ApiServer {
     let api = ApiServer::start().await;
     api.apply(3, revision);
@@ -29,7 +31,7 @@ fn has_failed(api: &ApiServer, name: &str) -> bool {
     progress["pending"] == json!([]) && progress["failure"].is_string()
 }
 
-fn record(api: &ApiServer, name: &str, set_uid: &str, pending: &[&str]) {
+fn record_progress(api: &ApiServer, name: &str, set_uid: &str, pending: &[&str]) {
     let progress = json!({"token": set_uid, "pods": PODS, "pending": pending});
     api.state
         .lock()
@@ -78,7 +80,7 @@ async fn a_rollback_neither_starts_a_restore_nor_continues_one() {
     for pending in [None, Some(&PODS[..]), Some(&PODS[1..])] {
         let api = with_restore("new").await;
         if let Some(pending) = pending {
-            record(&api, NAME, "uid", pending);
+            record_progress(&api, NAME, "uid", pending);
         }
         finish(replicas.connect(api.command(&["reconcile", "--rollback"])), 0).await;
         assert!(has_failed(&api, NAME) && api.changes().is_empty(), "{pending:?}");
@@ -97,7 +99,7 @@ async fn only_an_upgrade_that_repeats_a_running_restore_lets_it_continue() {
     ];
     for (flags, code, is_cancelled) in cases {
         let api = with_restore("old").await;
-        record(&api, NAME, "uid", &PODS);
+        record_progress(&api, NAME, "uid", &PODS);
         let preflight = [&["preflight", "--replicas", "3"], flags].concat();
         finish(api.command(&preflight), code).await;
         assert_eq!(has_failed(&api, NAME), is_cancelled, "{flags:?}");
@@ -113,7 +115,7 @@ async fn a_reconciler_with_outdated_helm_values_does_not_start_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn progress_from_an_earlier_helm_chart_is_used_unless_it_is_from_another_stateful_set() {
+async fn a_progress_record_of_an_older_helm_chart_is_used_only_if_its_stateful_set_uid_matches() {
     let preflight = with_restore_flags(&["preflight", "--replicas", "3"], Path::new("/pruned.snap"));
     let cases = [
         ("uid", &[][..], 0, ""),
@@ -122,7 +124,7 @@ async fn progress_from_an_earlier_helm_chart_is_used_unless_it_is_from_another_s
     ];
     for (set_uid, pending, code, want) in cases {
         let api = with_restore("old").await;
-        record(&api, "restore-k", set_uid, pending);
+        record_progress(&api, "restore-k", set_uid, pending);
         let log = finish(api.command(&preflight), code).await;
         assert!(log.contains(want), "{log}");
         assert_eq!(progress(&api, "restore-k")["pending"], json!([]));

@@ -14,7 +14,7 @@ use super::replicas::{Replicas, Running, finish};
 use crate::test_cluster::{TIMEOUT, quorate, run};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_authentication_the_voters_follow_the_size_from_three_to_five_and_back() {
+async fn voters_scale_with_the_stateful_set_from_three_to_five_and_back_under_authentication() {
     let api = ApiServer::start().await;
     api.apply(3, "new");
     let mut replicas = Replicas::start(3);
@@ -48,7 +48,8 @@ async fn with_authentication_the_voters_follow_the_size_from_three_to_five_and_b
         assert_eq!(api.changes(), claims);
     }
 
-    // The StatefulSet has not shrunk, as when Kubernetes rejects the upgrade.
+    // The StatefulSet still has five pods, as if the scale-down was rejected, so the removed pods must
+    // rejoin.
     let mut reconciler = Running::start(replicas.connect(as_root(&["reconcile"])));
     reconciler.wait_for_log("q-3 and q-4 must join").await;
     reconciler.process.kill().await.unwrap();
@@ -111,7 +112,7 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn volume_claims_are_protected_and_a_removal_record_of_another_cluster_deletes_none() {
+async fn volume_claims_are_annotated_against_pruning_and_survive_a_stale_member_removal_record() {
     let api = ApiServer::start().await;
     api.apply(3, "new");
     let options = "argocd.argoproj.io/sync-options";

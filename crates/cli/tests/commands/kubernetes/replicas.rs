@@ -1,4 +1,4 @@
-//! Real replicas with the names of pods, and commands that run beside them.
+//! Test helpers that run real replicas named like pods, and run `quorate` commands in the background.
 
 use std::process::{Command, Stdio};
 
@@ -67,6 +67,7 @@ impl Replicas {
         format!("127.0.0.1:{}", self.ports[0])
     }
 
+    /// Adds the flags that make `command` connect to these replicas.
     pub(super) fn connect(&self, mut command: Command) -> Command {
         command.args(["--seeds", &self.client_address(), "--deadline-ms", "60000"]);
         command
@@ -115,7 +116,6 @@ impl Running {
         Self { process, log }
     }
 
-    /// Reads the log up to the next line with this text.
     pub(super) async fn wait_for_log(&mut self, text: &str) {
         let found = async { while !self.log.next_line().await.unwrap().expect(text).contains(text) {} };
         timeout(TIMEOUT, found).await.expect(text);

@@ -1,4 +1,5 @@
-//! Tests of `quorate run --config`, and of reloading that file on SIGHUP.
+//! Tests of `quorate run --config`, and of reloading that file on SIGHUP. The file lists *roles*: services
+//! that run on one elected host. Each role has a supervisor process, which renews the lease on the role.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -10,9 +11,9 @@ use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
 use crate::test_cluster::{quorate, run_quorate};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reload_touches_only_what_has_changed() {
+async fn a_reload_restarts_only_the_roles_that_changed() {
     run_scenarios(&[
-        ("kept", reloads),
+        ("kept", reload_on_sighup),
         ("blocked", a_blocked_supervisor_stops_renewing),
     ])
     .await;
@@ -36,7 +37,7 @@ fn start(scenario: &Scenario<'_>, more: &[&str]) -> Candidate {
     scenario.spawn("a", command)
 }
 
-fn reloads(scenario: &Scenario<'_>) {
+fn reload_on_sighup(scenario: &Scenario<'_>) {
     let write = |tables: &[String]| fs::write(scenario.path("roles.toml"), tables.concat()).unwrap();
     let count = |event: &str| {
         scenario
@@ -80,7 +81,7 @@ fn reloads(scenario: &Scenario<'_>) {
         scenario.priority("a").filter(|priority| *priority == 7)
     });
 
-    let supervisor = wait_for("the hook", || {
+    let supervisor = wait_for("the supervisor's pid", || {
         Pid::from_raw(scenario.read("added.pid").trim().parse().ok()?)
     });
     kill_process(supervisor, Signal::KILL).unwrap();

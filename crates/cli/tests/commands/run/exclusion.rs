@@ -1,5 +1,6 @@
-//! Tests that `quorate run` never runs a role's program on two candidates, whatever is killed or frozen. Each
-//! candidate has a supervisor process, and a watchdog process that starts and stops the program.
+//! Tests that `quorate run` never runs the program of a role (a service with one elected host) on two
+//! candidate hosts, whatever is killed or frozen. Each candidate has a supervisor process, and a watchdog
+//! process that starts and stops the program. `wait_for_start` fails if an earlier holder's process exists.
 
 use std::fs::{self, File};
 
@@ -57,8 +58,7 @@ fn supervisor_frozen(scenario: &Scenario<'_>) {
     scenario.wait_for_start("a", second.token);
 }
 
-/// b's supervisor and watchdog freeze after b wins the role but before its program starts, until c takes
-/// over.
+/// Candidate b freezes between winning the role and starting its program, and thaws after c has taken over.
 fn frozen_before_the_start(scenario: &Scenario<'_>) {
     let (a, first, b) = scenario.pair(&["--restart", "never"], "");
     let pid = b.pid().as_raw_pid();
@@ -106,7 +106,8 @@ fn both_killed(scenario: &Scenario<'_>) {
     scenario.wait_for_start("b", first.token);
 }
 
-/// The program closes the descriptors that it inherited, and changes its user if it may.
+/// Kills the supervisor and the watchdog of a program that acts like a daemon: it closes its inherited
+/// descriptors, starts a child in a new session, and drops root privileges if it has them.
 fn both_killed_under_a_daemon(scenario: &Scenario<'_>) {
     let script = r#"
         for fd in {3..255}; do eval "exec $fd>&-"; done
@@ -143,7 +144,7 @@ fn revoked(scenario: &Scenario<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_stops_while_the_cluster_is_silent_and_starts_again_afterwards() {
+async fn the_program_stops_while_the_cluster_is_frozen_and_restarts_afterwards() {
     let cluster = TestCluster::start(1).await;
     let scenario = Scenario::new(&cluster, "silent");
     let _a = scenario.with_program("a", NO_STOP_TIMEOUT, IGNORES_SIGTERM);

@@ -1,4 +1,4 @@
-//! Tests that `quorate run` gives a role to a healthy candidate, whatever is wrong with the other candidates.
+//! Tests that `quorate run` gives a role (a service with one elected host) to a healthy candidate host.
 
 use std::fs;
 use std::io::{self, Write};
@@ -51,7 +51,7 @@ fn host_check(scenario: &Scenario<'_>) {
     );
     fs::remove_file(scenario.path("down-a")).unwrap();
     scenario.wait_for_start("a", second.token);
-    wait_for("the hook", || {
+    wait_for("a to be active again", || {
         (scenario.read("events").matches("a active").count() == 2).then_some(())
     });
     a.signal(Signal::TERM);
@@ -67,7 +67,7 @@ fn host_check(scenario: &Scenario<'_>) {
     );
 }
 
-/// A failed check lowers the priority by its weight. If both fail, the higher priority still holds the role.
+/// A failed check lowers a candidate's priority by the check's weight, but the candidate stays eligible.
 fn weight(scenario: &Scenario<'_>) {
     let flags = [
         "--host-check",
@@ -156,7 +156,7 @@ fn stalled_log(scenario: &Scenario<'_>) {
     assert_eq!(wait_for("the exit", || a.0.try_wait().unwrap()).code(), Some(1));
 }
 
-/// The check's text is not in the command line of the supervisor or of the check's shell.
+/// The check's command must not be visible in `/proc/PID/cmdline` of `quorate run` or of the check's shell.
 fn command_lines(scenario: &Scenario<'_>) {
     let check = "cat /proc/$$/cmdline /proc/$PPID/cmdline >tmp && mv tmp lines # needle";
     let a = scenario.candidate("a", &["--check", check, "--on-change", "true"]);

@@ -1,4 +1,6 @@
-//! Tests of `quorate run`: its hooks, its health check (`--check`) and its HTTP probe.
+//! Tests of the hooks, the health check (`--check`) and the HTTP probe of `quorate run`. It elects one
+//! candidate host to hold a role, and runs `--on-active` when the host gains the role and `--on-standby` when
+//! it loses it.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -15,7 +17,7 @@ const ON_ACTIVE: &str = "echo active $QUORATE_CANDIDATE >>events";
 const ON_STANDBY: &str = r#"[ -z "$QUORATE_FENCING_TOKEN" ] || echo standby $QUORATE_CANDIDATE >>events"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hooks_run_in_order_and_a_stop_is_confirmed_only_after_them() {
+async fn hooks_run_in_order_and_the_role_is_released_only_after_they_finish() {
     run_scenarios(&[
         ("slow-hook", slow_hook),
         ("orphaned-hook", orphaned_hook),
@@ -51,8 +53,7 @@ fn slow_hook(scenario: &Scenario<'_>) {
     assert!(a.log().contains("released the role"));
 }
 
-/// If the supervisor is killed, the standby hook still runs, and stops the daemon that the active hook
-/// started.
+/// If `quorate run` is killed, the standby hook still runs, and stops the daemon of the active hook.
 fn orphaned_hook(scenario: &Scenario<'_>) {
     let on_active = "sleep 600 & echo $! >daemon";
     let on_standby = "[ ! -e daemon ] || { kill $(cat daemon) && echo stopped the daemon >>events; }";
@@ -62,8 +63,7 @@ fn orphaned_hook(scenario: &Scenario<'_>) {
     scenario.wait_for_event("stopped the daemon");
 }
 
-/// Like an init script, each hook stops the previous hook's daemon, waits for its exit, and starts a new
-/// daemon.
+/// Like an init script, each hook stops the previous hook's daemon, waits for its exit, and starts another.
 fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
     let hook =
         "if [ -e daemon ]; then kill $(cat daemon); while kill -0 $(cat daemon); do sleep 0.1; done; fi
@@ -79,6 +79,7 @@ fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
     kill_process(last, Signal::KILL).unwrap();
 }
 
+/// `quorate run` warns if stopping may take longer than `--stop-margin`, the time before the lease expires.
 fn margin_warning(scenario: &Scenario<'_>) {
     let flags = args("--on-standby true --ttl 9s --stop-margin 6s --hook-timeout");
     let cases: [(&str, &[&str], bool); 3] = [

@@ -13,7 +13,7 @@ fn translate(text: &str) -> CommandOutput {
 }
 
 #[test]
-fn a_configuration_is_translated_and_each_line_left_out_is_named() {
+fn a_configuration_is_translated_and_each_untranslated_line_is_reported() {
     let output = translate(
         r#"! A comment
         vrrp_instance WEB
@@ -62,12 +62,12 @@ successes = 3
 weight = 10
 "#;
     assert!(output.out.ends_with(expected), "{}", output.out);
-    let lines: Vec<_> = output
+    let reported: Vec<_> = output
         .err
         .lines()
         .filter_map(|line| line.split(':').nth(2))
         .collect();
-    assert_eq!(lines, ["4", "9", "12", "14", "23", "25"], "{}", output.err);
+    assert_eq!(reported, ["4", "9", "12", "14", "23", "25"], "{}", output.err);
     assert!(!format!("{output:?}").contains("secret"));
 }
 

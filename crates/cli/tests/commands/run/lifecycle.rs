@@ -1,4 +1,5 @@
-//! Tests of `quorate run`: arguments, the environment, signals, exit codes, backoff and hand-overs.
+//! Tests of `quorate run`, which runs a program on the one candidate host that is elected to hold a role:
+//! arguments, the environment, signals, exit codes, backoff and hand-overs.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -153,7 +154,7 @@ fn failing_preemptor_backs_off(scenario: &Scenario<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_program_gets_its_arguments_unchanged_and_not_the_login() {
+async fn the_program_gets_its_arguments_unchanged_but_no_credentials() {
     let cluster = TestCluster::with_flags(1, &["--require-login=true"]).await;
     enable_auth(&cluster.local.seeds()[0]).await;
     let scenario = Scenario::new(&cluster, "login");

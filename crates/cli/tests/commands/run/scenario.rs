@@ -1,4 +1,5 @@
-//! Fixture for `quorate run`: candidates for one role, whose programs and hooks log to the file `events`.
+//! Fixture for `quorate run`, which runs a program on the one candidate that is elected to hold a role. The
+//! programs and hooks of the test candidates log to the file `events`.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -18,7 +19,7 @@ use crate::test_cluster::{TIMEOUT, TestCluster, quorate};
 const LOCK: &str = "exec 9>>lock; flock -n 9 || echo overlap >>events";
 const RECORD_START: &str = r#"echo "start $QUORATE_CANDIDATE $QUORATE_FENCING_TOKEN $$ $PPID" >>events"#;
 
-/// A scenario's name, which is also its role, and its code.
+/// A scenario's name, which is also the name of its role, and its test function.
 pub(super) type NamedScenario = (&'static str, fn(&Scenario<'_>));
 
 /// Runs the scenarios at the same time on one cluster, because they mostly wait.
@@ -84,7 +85,6 @@ impl<'a> Scenario<'a> {
         File::create(self.path(name)).unwrap();
     }
 
-    /// The priority that the cluster has for a candidate.
     pub(super) fn priority(&self, candidate: &str) -> Option<u64> {
         let role = self.cluster.json(&["role", "show", self.role]);
         let mut candidates = role["candidates"].as_array()?.iter();
@@ -158,7 +158,7 @@ impl<'a> Scenario<'a> {
         })
     }
 
-    /// Waits for an event that begins with `prefix`, and returns its position.
+    /// Waits for an event that begins with `prefix`, and returns its line number.
     pub(super) fn wait_for_event(&self, prefix: &str) -> usize {
         wait_for(prefix, || {
             self.read("events")
@@ -178,8 +178,7 @@ impl Drop for Scenario<'_> {
     }
 }
 
-/// A `quorate run` process (the supervisor), killed on drop. Its watchdog child process then stops the
-/// program.
+/// A `quorate run` process (the supervisor), killed on drop. Its child, the watchdog, then stops the program.
 pub(super) struct Candidate {
     child: Child,
     log: PathBuf,
