@@ -161,7 +161,7 @@ impl ServiceContext {
     }
 
     pub(crate) async fn write<W: Write>(&self, request: Request<W>) -> Result<Response<W::Response>, Status> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let proposal = request.into_inner().proposal().map_err(status::malformed)?;
         let reply = self.propose(&proposal, deadline).await?;
         W::response(reply)
@@ -200,7 +200,7 @@ impl ServiceContext {
 
     /// Serves a linearizable read on the leader.
     pub(crate) async fn read<R: Read>(&self, request: Request<R>) -> Result<Response<R::Response>, Status> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let query = request.into_inner();
         query.check().map_err(status::malformed)?;
         let image = self.image(deadline).await?;

@@ -1,6 +1,6 @@
 //! Derives a call's deadline from its `grpc-timeout` header.
 //!
-//! A call is never held longer than [`TIMEOUT_MAX`]. The deadline is slightly earlier than the client's, so
+//! A call never waits longer than [`TIMEOUT_MAX`]. The deadline is slightly earlier than the client's, so
 //! that the client gets an error with a reason instead of its own timeout. An invalid header is ignored.
 
 use std::time::Duration;
@@ -11,13 +11,12 @@ use tonic::metadata::MetadataMap;
 
 /// The timeout of a call without a `grpc-timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// The upper limit, whatever the client's timeout.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// A tenth of the client's timeout, but no more than this, is reserved for sending the response.
 const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadline of a call that arrives now.
-pub(crate) fn of(metadata: &MetadataMap) -> Instant {
+pub(crate) fn for_call(metadata: &MetadataMap) -> Instant {
     Instant::now() + server_timeout(timeout_of(metadata))
 }
 
@@ -55,8 +54,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn deadline_comes_from_the_header() {
         let mut metadata = MetadataMap::new();
-        assert_eq!(of(&metadata), Instant::now() + TIMEOUT_DEFAULT);
+        assert_eq!(for_call(&metadata), Instant::now() + TIMEOUT_DEFAULT);
         metadata.insert("grpc-timeout", "1S".parse().expect("a value"));
-        assert_eq!(of(&metadata), Instant::now() + Duration::from_millis(900));
+        assert_eq!(for_call(&metadata), Instant::now() + Duration::from_millis(900));
     }
 }

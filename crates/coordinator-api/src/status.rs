@@ -22,7 +22,6 @@ pub(crate) fn malformed(malformed: Malformed) -> Status {
     invalid_argument(malformed.to_string(), &malformed.field)
 }
 
-/// The client reused a sequence number for a different kind of write.
 pub(crate) fn sequence_reused() -> Status {
     malformed(Malformed::new(
         "request.sequence",
@@ -40,8 +39,8 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
     status_with_detail(code(reason), rejection.to_string(), Kind::Refused(detail))
 }
 
-/// The caller is not authorized. Only the code gives the cause, because a new `Reason` would break clients
-/// that match on all of them.
+/// The caller is not authorized. The detail has no `Reason`, because adding a variant for this case would
+/// break clients that match `Reason` exhaustively. The gRPC code gives the cause.
 pub(crate) fn unauthorized(error: AuthError) -> Status {
     let (code, message) = match error {
         AuthError::NoToken => (
@@ -55,7 +54,6 @@ pub(crate) fn unauthorized(error: AuthError) -> Status {
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
-/// A worker selector matches no worker, or more than one.
 pub(crate) fn worker_lookup(error: WorkerLookupError) -> Status {
     with_reason(v1::Reason::WorkerNotFound, error.to_string())
 }
@@ -120,7 +118,6 @@ pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status 
     }
 }
 
-/// Maps the error of a membership change.
 pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
     use v1::Reason;
     let message = error.to_string();
@@ -134,8 +131,8 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
         MemberError::Address(_) => return Status::invalid_argument(message),
         MemberError::NotMember(_) => Reason::MemberNotFound,
         MemberError::Behind { .. } => Reason::MemberBehind,
-        MemberError::Even { .. } => Reason::EvenVoters,
-        // `RunsAlready` means that a running member has the name. Only a joining replica gets it.
+        MemberError::Even { .. } => Reason::EvenVoters, // The number of voters would be even.
+        // `RunsAlready`: a joining replica has the name of a running member. Clients never get this error.
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter | MemberError::RunsAlready { .. } => {
             Reason::QuorumAtRisk
         }
@@ -144,8 +141,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
     with_reason(reason, message)
 }
 
-/// Maps an error from reading a request to a malformed-request status. Returns `None` if the stream broke
-/// instead.
+/// Maps an error from reading a request to a malformed-request status. Returns `None` if the stream broke.
 pub(crate) fn unreadable(status: &Status) -> Option<Status> {
     let why = match status.code() {
         Code::OutOfRange => format!("is larger than {REQUEST_BYTES_MAX} bytes; send less at once"),
@@ -246,7 +242,7 @@ fn coordinator_reason(rejection: &CoordinatorRejection) -> v1::Reason {
         // The capacity limit is on shards times partitions, so reducing either helps.
         Cause::PartitionLimit { .. } | Cause::CapacityLimit => Reason::PartitionLimit,
         // The partition cannot be created or dropped by a client.
-        Cause::PartitionFixed { .. } => Reason::PartitionFixed,
+        Cause::PartitionProtected { .. } => Reason::PartitionFixed,
         Cause::AliasNotFound { .. } => Reason::AliasNotFound,
         Cause::AliasExists { .. } => Reason::AliasExists,
         Cause::AliasCollectionConflict { .. } => Reason::AliasCollectionConflict,
@@ -268,10 +264,10 @@ fn coordinator_reason(rejection: &CoordinatorRejection) -> v1::Reason {
         Cause::TransferredNodeLimit => Reason::TransferredNodeLimit,
         Cause::SegmentNotFound { .. } => Reason::SegmentNotFound,
         Cause::ChannelNotFound { .. } => Reason::ChannelNotFound,
-        Cause::ChannelNotHeld { .. } => Reason::ChannelNotHeld,
+        Cause::ChannelNotAssigned { .. } => Reason::ChannelNotHeld,
         Cause::SegmentState { .. } => Reason::SegmentState,
-        Cause::SegmentAssigned { .. } => Reason::SegmentAssigned,
-        Cause::SegmentBehind { .. } => Reason::SegmentBehind,
+        Cause::SegmentHasAllocations { .. } => Reason::SegmentAssigned,
+        Cause::SegmentCheckpointStale { .. } => Reason::SegmentBehind,
         Cause::SegmentChanged { .. } => Reason::SegmentChanged,
         Cause::SegmentExists { .. } => Reason::SegmentExists,
         Cause::SegmentBinlogLimit { .. } => Reason::SegmentBinlogLimit,

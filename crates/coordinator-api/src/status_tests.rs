@@ -2,7 +2,7 @@
 
 use quorate_api::decode_detail;
 use quorate_coordinator::{
-    AliasConflict, CollectionId, FixedPartition, IndexConflict, IndexRule, LeaseId, NameKind, NameRule,
+    AliasConflict, CollectionId, IndexConflict, IndexRule, LeaseId, NameKind, NameRule, PartitionProtection,
     QueryReplicaId, SchemaRule, SegmentId, SegmentState,
 };
 use quorate_replica::Leader;
@@ -41,7 +41,7 @@ macro_rules! cases {
 
 #[test]
 fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
-    let n = || "n".to_owned();
+    let n = || "n".to_owned(); // A placeholder name.
     let (session, epoch) = (LeaseId(1), Epoch(2));
     let segment = SegmentId(3);
     let cases = cases! {
@@ -69,14 +69,14 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::Coordinator(CoordinatorRejection::CollectionAliasConflict { database: n(), name: n(), why: AliasConflict::IsAlias }) =>
                 CollectionAliasConflict,
             // The default partition cannot be dropped.
-            Rejection::Coordinator(CoordinatorRejection::PartitionFixed { collection: n(), name: n(), why: FixedPartition::Default }) =>
+            Rejection::Coordinator(CoordinatorRejection::PartitionProtected { collection: n(), name: n(), why: PartitionProtection::Default }) =>
                 PartitionFixed,
             Rejection::Coordinator(CoordinatorRejection::AliasCollectionConflict { database: n(), name: n() }) => AliasCollectionConflict,
             Rejection::Coordinator(CoordinatorRejection::SegmentState { segment, is: SegmentState::Growing, wanted: SegmentState::Flushed }) =>
                 SegmentState,
-            Rejection::Coordinator(CoordinatorRejection::SegmentAssigned { segment, until: LogTime(2) }) => SegmentAssigned,
+            Rejection::Coordinator(CoordinatorRejection::SegmentHasAllocations { segment, until: LogTime(2) }) => SegmentAssigned,
             // The rows to save are not newer than the segment's checkpoint.
-            Rejection::Coordinator(CoordinatorRejection::SegmentBehind { segment, checkpoint: 2 }) => SegmentBehind,
+            Rejection::Coordinator(CoordinatorRejection::SegmentCheckpointStale { segment, checkpoint: 2 }) => SegmentBehind,
             Rejection::FeatureLevel { needs: 2, has: 1 } => FeatureLevel,
         }
         Code::AlreadyExists => {
@@ -112,7 +112,7 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::ClientUnknown { client: ClientId(1) } => ClientUnknown,
             // A retry of a request whose cached result was discarded; `floor` is the lowest sequence kept.
             Rejection::RequestBelowFloor { sequence: 1, floor: 2 } => RequestForgotten,
-            Rejection::Coordinator(CoordinatorRejection::ChannelNotHeld { collection: CollectionId(1), shard: 2 }) => ChannelNotHeld,
+            Rejection::Coordinator(CoordinatorRejection::ChannelNotAssigned { collection: CollectionId(1), shard: 2 }) => ChannelNotHeld,
             Rejection::Coordinator(CoordinatorRejection::SegmentChanged { segment }) => SegmentChanged,
         }
     };

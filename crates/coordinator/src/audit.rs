@@ -24,14 +24,14 @@ struct Audit {
     counts: ObjectCounts,
     /// The index rows that must exist, with the ids that they hold.
     expected: Vec<(Vec<u8>, u64)>,
-    /// The index rows that exist.
     found: Vec<(Vec<u8>, u64)>,
     databases: Vec<DatabaseId>,
     collections: Vec<Collection>,
+    /// The collection of each partition.
     partitions: Vec<CollectionId>,
     aliases: Vec<Alias>,
     sessions: Vec<LeaseId>,
-    /// The workers that accept assignments, each with its session.
+    /// The worker id (`work_as`) of each session that accepts assignments, with the session's id.
     workers: Vec<(WorkerId, LeaseId)>,
     leases: Vec<LeaseId>,
     work_items: WorkAudit,
@@ -62,7 +62,7 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     // Both lists are in id order.
     if audit.sessions != audit.leases {
         let id = audit.leases.len() as u64;
-        let what = "the pairing of sessions and leases; lease count";
+        let what = "the pairing of sessions and leases; lease count"; // The message continues with `id`.
         return Err(Inconsistency::Object { what, id });
     }
     for (number, last) in [
@@ -76,7 +76,7 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     Ok(audit.counts)
 }
 
-/// Counts the objects of a state that is known to be consistent.
+/// Counts the objects of a consistent state. `capacity` is the sum of shards times partitions.
 pub fn count_objects(meta: &Keyspace) -> ObjectCounts {
     let rows = |tag: TableTag| meta.scan(vec![tag as u8], None);
     let count = |tag| rows(tag).count() as u64;
@@ -141,15 +141,15 @@ impl Audit {
             TableTag::Index | TableTag::SegmentIndex => {
                 self.last_id = self.last_id.max(index::audit::visit_row(key, value)?);
             }
-            TableTag::ChannelUse => channel::check(key, value).then_some(())?,
-            TableTag::TimestampBound => timestamp::check(key, value).then_some(())?,
+            TableTag::ChannelUse => channel::is_valid_row(key, value).then_some(())?,
+            TableTag::TimestampBound => timestamp::is_valid_row(key, value).then_some(())?,
             // The etcd store audits these.
             TableTag::KvAlarms | TableTag::PendingMember => {}
             TableTag::Role | TableTag::RoleCounters => role::row::check(key, value).then_some(())?,
 
-            TableTag::DatabaseName => self.record_index_row(key, database::read_name(key, value)?.0),
-            TableTag::CollectionName => self.record_index_row(key, collection::read_name(key, value)?.0),
-            TableTag::PartitionName => self.record_index_row(key, partition::read_name(key, value)?.0),
+            TableTag::DatabaseName => self.record_index_row(key, database::indexed_id(key, value)?.0),
+            TableTag::CollectionName => self.record_index_row(key, collection::indexed_id(key, value)?.0),
+            TableTag::PartitionName => self.record_index_row(key, partition::indexed_id(key, value)?.0),
             TableTag::SessionWorker => self.record_index_row(key, session::read_worker(key, value)?.0),
             TableTag::Work
             | TableTag::Assignment
@@ -177,7 +177,7 @@ impl Audit {
     /// Checks that each collection has the partitions and aliases that it records, and that each partition
     /// and alias has a collection.
     fn check_collections(&mut self) -> Result<(), Inconsistency> {
-        let object = |what, id: CollectionId| Err(Inconsistency::Object { what, id: id.0 });
+        let inconsistent = |what, id: CollectionId| Err(Inconsistency::Object { what, id: id.0 });
         // Aliases are stored by database and name. Sort them by collection and name.
         self.aliases
             .sort_by(|a, b| (a.collection_id, &a.name).cmp(&(b.collection_id, &b.name)));
@@ -192,7 +192,7 @@ impl Audit {
                             == (collection.database_id, &collection.name)
                 });
                 if alias.is_none() {
-                    return object("an alias of collection", id);
+                    return inconsistent("an alias of collection", id);
                 }
             }
             let mut count = 0;
@@ -200,17 +200,17 @@ impl Audit {
                 count += 1;
             }
             if count != collection.partitions {
-                return object("a partition of collection", id);
+                return inconsistent("a partition of collection", id);
             }
             if self.databases.binary_search(&collection.database_id).is_err() {
-                return object("the database of collection", id);
+                return inconsistent("the database of collection", id);
             }
         }
         if let Some(alias) = aliases.next() {
-            return object("an alias of collection", alias.collection_id);
+            return inconsistent("an alias of collection", alias.collection_id);
         }
         match partitions.next() {
-            Some(parent) => object("a partition of collection", *parent),
+            Some(parent) => inconsistent("a partition of collection", *parent),
             None => Ok(()),
         }
     }
@@ -223,12 +223,12 @@ impl Audit {
             let key = expected.0.clone();
             return Err(Inconsistency::Index { key });
         }
-        let longer = self
+        let unmatched = self
             .expected
             .iter()
             .skip(found.len())
             .chain(found.skip(self.expected.len()));
-        match longer.into_iter().next() {
+        match unmatched.into_iter().next() {
             Some((key, _)) => Err(Inconsistency::Index { key: key.clone() }),
             None => Ok(()),
         }

@@ -45,7 +45,7 @@ pub enum CoordinatorCommand {
     AlterAlias(AlterAlias),
     /// Allocates consecutive ids.
     AllocId(AllocId),
-    /// Opens a worker's session and fences its predecessor.
+    /// Opens a worker's session and ends (fences) the same worker's previous session.
     OpenSession(OpenSession),
     /// Closes a session.
     CloseSession(CloseSession),
@@ -67,16 +67,16 @@ pub enum CoordinatorCommand {
         /// The first millisecond that is not reserved, Unix time.
         until_ms: u64,
     },
-    /// Registers a candidate for a role, keeps it alive, and acquires, renews or releases the role.
+    /// The heartbeat of a candidate for a role (a named leadership): acquires, renews or releases it.
     RoleHeartbeat(RoleHeartbeat),
     /// Asks a role's holder to stop.
     TransferRole(TransferRole),
-    /// Removes a candidate that expired at the leader, and ends its grant.
+    /// Removes a candidate whose TTL ran out at the Raft leader, and takes the role from it if it holds it.
     ExpireRoleCandidate(ExpireRoleCandidate),
 }
 
 impl CoordinatorCommand {
-    /// The feature level that the command needs.
+    /// The feature level (cluster version) that the command needs.
     pub fn feature_level(&self) -> u32 {
         match self {
             Self::Work(_)

@@ -14,19 +14,19 @@ use crate::session::{Worker, WorkerKind};
 use crate::state::CoordinatorState;
 use crate::txn::Txn;
 
-/// A state with more rows is not audited after every command, because that would be slow.
+/// A state is checked for consistency after every command, unless it has this many rows, which would be slow.
 const AUDITED_ROWS_MAX: usize = 1_000;
 
 pub(crate) type Outcome = Result<Reply, Rejection>;
 
-/// A state with its next log index, which also serves as the clock.
+/// A coordinator state that applies commands. `next`, the next log index, is also the default log time in ms.
 #[derive(Clone)]
-pub(crate) struct Log {
+pub(crate) struct TestState {
     state: CoordinatorState,
     next: u64,
 }
 
-impl Log {
+impl TestState {
     pub(crate) fn new() -> Self {
         Self {
             state: CoordinatorState::genesis(),
@@ -35,9 +35,9 @@ impl Log {
     }
 
     pub(crate) fn at_level(level: u32) -> Self {
-        let mut log = Self::new();
-        log.raise(level);
-        log
+        let mut state = Self::new();
+        state.raise(level);
+        state
     }
 
     pub(crate) fn raise(&mut self, level: u32) {
@@ -45,6 +45,7 @@ impl Log {
         self.state.raise_feature_level(level);
     }
 
+    /// A copy of the state, for reading.
     pub(crate) fn image(&self) -> CoordinatorState {
         self.state.clone()
     }
@@ -54,9 +55,9 @@ impl Log {
         self.state.change(change).0
     }
 
-    pub(crate) fn apply_at(&mut self, stamp_ms: u64, command: &Command) -> Outcome {
+    pub(crate) fn apply_at(&mut self, log_time_ms: u64, command: &Command) -> Outcome {
         assert!(command.feature_level() <= self.state.feature_level());
-        self.advance(stamp_ms);
+        self.advance(log_time_ms);
         let outcome = self.state.apply(command).map(|(reply, _)| reply);
         if self.state.metadata.rows.row_count() < AUDITED_ROWS_MAX {
             self.audit();
@@ -75,9 +76,9 @@ impl Log {
         );
     }
 
-    fn advance(&mut self, stamp_ms: u64) {
+    fn advance(&mut self, log_time_ms: u64) {
         self.next += 1;
-        self.state.metadata.log_time = self.state.log_time().max(LogTime(stamp_ms));
+        self.state.metadata.log_time = self.state.log_time().max(LogTime(log_time_ms));
     }
 }
 
@@ -88,7 +89,7 @@ pub(crate) fn check(cases: Vec<Case<'_>>) {
     check_at(FEATURE_LEVEL_FIRST, cases);
 }
 
-/// Like [`check`], at a feature level that has assignments.
+/// Like [`check`], at a feature level (cluster version) that supports assigning work.
 pub(crate) fn check_with_assignments(cases: Vec<Case<'_>>) {
     check_at(feature::WORK, cases);
 }
@@ -97,16 +98,17 @@ pub(crate) fn check_with_assignments(cases: Vec<Case<'_>>) {
 /// debug output.
 fn check_at(level: u32, cases: Vec<Case<'_>>) {
     for (name, before, command, want) in cases {
-        let mut log = if level > FEATURE_LEVEL_FIRST {
-            Log::at_level(level)
+        let mut state = if level > FEATURE_LEVEL_FIRST {
+            TestState::at_level(level)
         } else {
-            Log::new()
+            TestState::new()
         };
         for command in &before {
-            log.apply(command)
+            state
+                .apply(command)
                 .unwrap_or_else(|rejection| panic!("{name}: {rejection}"));
         }
-        assert_eq!(format_outcome(log.apply(&command)), want, "{name}");
+        assert_eq!(format_outcome(state.apply(&command)), want, "{name}");
     }
 }
 
@@ -128,7 +130,6 @@ pub(crate) fn schema() -> Schema {
     }
 }
 
-/// A schema with a partition key.
 pub(crate) fn keyed_schema() -> Schema {
     let mut schema = schema();
     let mut tenant = Field::new("tenant", DataType::VarChar);

@@ -1,12 +1,13 @@
 //! The replicated state of the coordinator: the catalog, sessions, ids, timestamps, segments, indexes,
-//! loading, assignments and elected roles. The crate uses no clock, randomness, threads, files or network.
+//! loaded collections, worker assignments, and leader election for external services (roles). The crate
+//! uses no clock, randomness, threads, files or network.
 //!
 //! The modules, in layers. Each layer imports only from the layers listed before it:
-//! - `catalog`, `session`, `lease`, `timestamp` and `role` hold rows that depend on no other domain.
+//! - `catalog`, `session`, `lease`, `timestamp` and `role` define tables that depend on no other module.
 //! - `work` tracks the assignments of workers.
-//! - `data`, `query` and `index` hold segments, loads and indexes, and create work items for them.
-//! - `handlers` executes commands across these domains.
-//! - [`CoordinatorState`] applies commands, `view` has its reads, and `audit` checks its rows.
+//! - `data`, `query` and `index` store segments, loaded collections and indexes, and create their work items.
+//! - `handlers` executes commands across these modules.
+//! - [`CoordinatorState`] applies commands, `view` implements queries, and `audit` validates the stored rows.
 
 mod audit;
 mod catalog;
@@ -47,8 +48,8 @@ pub use command::{
 pub use data::binlog::{Binlog, BinlogFile, BinlogKind};
 pub use data::checkpoint::Checkpoint;
 pub use data::command::{
-    AssignedRows, CompactedSegment, CompleteCompaction, DataCommand, DataReply, MovedCheckpoint,
-    SaveBinlogPaths, SavedSegment, WantedRows,
+    AssignedRows, CheckpointUpdate, CompactedSegment, CompleteCompaction, DataCommand, DataReply, RowRequest,
+    SaveBinlogPaths, SegmentReport,
 };
 pub use data::read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
 pub use data::segment::Segment;
@@ -68,10 +69,10 @@ pub use query::command::{
 pub use query::group::{Balance, DEFAULT_RESOURCE_GROUP, ResourceGroup};
 pub use query::load::{Load, QueryReplica};
 pub use query::partitions::LoadedPartitions;
-pub use query::read::{LoadProgress, Served, ServedSegment, ShardLeader};
+pub use query::read::{LoadProgress, ServedCount, ServedSegment, ShardLeader};
 pub use query::view::{SegmentLocation, ShardSegment};
 pub use rejection::CoordinatorRejection;
-pub use rejection::catalog::{AliasConflict, FixedPartition, NameKind, NameRule, SchemaRule};
+pub use rejection::catalog::{AliasConflict, NameKind, NameRule, PartitionProtection, SchemaRule};
 pub use rejection::index::{IndexConflict, IndexRule};
 pub use reply::CoordinatorReply;
 pub use resource::{Resource, ResourceChange, ResourceKind};

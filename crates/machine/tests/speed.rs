@@ -10,8 +10,8 @@ use bytes::Bytes;
 use quorate_coordinator::{
     AllocId, AlterCollection, Binlog, BinlogFile, BinlogKind, CollectionId, CompactedSegment,
     CompleteCompaction, CreateCollection, CreatePartition, DataCommand, DataType, DropCollection, Field, Job,
-    JobKind, LeaseId, OpenSession, PartitionId, SaveBinlogPaths, SavedSegment, Schema, SegmentFilter,
-    SegmentId, SegmentState, WantedRows, Work, WorkCommand, WorkMove, Worker, WorkerId, WorkerKind,
+    JobKind, LeaseId, OpenSession, PartitionId, RowRequest, SaveBinlogPaths, Schema, SegmentFilter,
+    SegmentId, SegmentReport, SegmentState, Work, WorkCommand, WorkMove, Worker, WorkerId, WorkerKind,
 };
 use quorate_machine::{Command, Image, Machine, RequestId};
 use quorate_state::PageRequest;
@@ -280,7 +280,7 @@ fn segment_costs() {
         from: None,
         to: WorkerId(4),
     };
-    let wanted = WantedRows {
+    let wanted = RowRequest {
         collection,
         partition: PartitionId(3),
         shard,
@@ -307,7 +307,7 @@ fn segment_costs() {
         ],
     );
     let first = image.open_segments(collection, shard).next().unwrap().id;
-    let saved = SavedSegment {
+    let saved = SegmentReport {
         segment: first,
         checkpoint: 9,
         state: Some(SegmentState::Flushed),
@@ -382,7 +382,7 @@ fn segment_costs() {
     let job = Job {
         kind: JobKind::DropCollectionSegments,
         collection,
-        part: 0,
+        target_id: 0,
     };
     run(
         "dropping the collection",

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, CoordinatorReply, CreateCollection,
     CreateIndex, DataCommand, DataReply, DataType, Field, IndexCommand, IndexType, LoadCollection,
-    OpenSession, QueryCommand, SaveBinlogPaths, SavedSegment, Schema, SegmentId, SegmentState, Session,
-    WantedRows, Work, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
+    OpenSession, QueryCommand, RowRequest, SaveBinlogPaths, Schema, SegmentId, SegmentReport, SegmentState,
+    Session, Work, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
 };
 use quorate_machine::{Command, Image, Machine, Reply};
 use quorate_state::PageRequest;
@@ -171,7 +171,7 @@ impl World {
             .expect("the collection exists")
             .name;
         let partitions = image.list_partitions("", &name, &PageRequest::default());
-        let wanted = vec![WantedRows {
+        let wanted = vec![RowRequest {
             collection,
             partition: partitions.expect("a page").items[0].id,
             shard: 0,
@@ -216,7 +216,7 @@ impl World {
                 bytes: rows * self.row_bytes,
             }],
         };
-        let saved = SavedSegment {
+        let saved = SegmentReport {
             segment,
             checkpoint: u64::from(rows > 0),
             state: Some(state),

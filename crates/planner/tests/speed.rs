@@ -8,8 +8,8 @@ use std::fs;
 use quorate_coordinator::{
     AllocId, Binlog, BinlogFile, BinlogKind, CloseSession, CollectionId, CompactedSegment,
     CompleteCompaction, CoordinatorReply, CreateCollection, DataCommand, DataReply, DataType, Field, LeaseId,
-    LoadCollection, OpenSession, QueryCommand, SaveBinlogPaths, SavedSegment, Schema, SegmentId,
-    SegmentState, WantedRows, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerKind,
+    LoadCollection, OpenSession, QueryCommand, RowRequest, SaveBinlogPaths, Schema, SegmentId, SegmentReport,
+    SegmentState, WorkCommand, WorkKind, WorkReport, WorkStatus, Worker, WorkerKind,
 };
 use quorate_machine::{Command, Machine, Reply};
 use quorate_planner::{Limits, PlannerState, plan};
@@ -101,7 +101,7 @@ impl World {
             .machine
             .image()
             .list_partitions("", &name(collection), &Default::default());
-        let wanted = vec![WantedRows {
+        let wanted = vec![RowRequest {
             collection,
             partition: partition.unwrap().items[0].id,
             shard: 0,
@@ -119,7 +119,7 @@ impl World {
             segments: vec![segment],
         };
         self.apply(&Command::from(flush));
-        let saved = SavedSegment {
+        let saved = SegmentReport {
             segment,
             checkpoint: 1,
             state: Some(SegmentState::Flushed),

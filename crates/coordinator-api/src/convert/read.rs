@@ -1,13 +1,11 @@
-//! The [`Read`] trait, and the macro that implements it from a table.
+//! The [`Read`] trait of read-only gRPC requests, and the `reads!` macro that implements it from a table.
 
 use quorate_api::v1;
 use quorate_machine::{Image, Rejection};
 
 use super::Malformed;
 
-/// A read-only request.
 pub(crate) trait Read: Send + 'static {
-    /// The response message.
     type Response: Send + 'static;
 
     /// Validates the request. Called before the replica confirms that its state is current (ReadIndex).
@@ -26,8 +24,7 @@ pub(crate) fn position(image: &Image) -> Option<v1::ReadPosition> {
 }
 
 /// Implements [`Read`]. Each entry has the request's checks in order, then `let` statements, and then all
-/// fields of the response except `position`. A table begins with `self, image;`, which brings both into
-/// scope.
+/// fields of the response except `position`. A table begins with `self, image;` to put both in scope.
 macro_rules! reads {
     ($self:ident, $image:ident; $($request:ident -> $response:ident {
         $(check $check:expr;)*

@@ -1,4 +1,4 @@
-//! Tests the responses to reads and writes.
+//! Tests the responses to reads and writes. `machine.image()` is a read-only view of the state.
 
 use quorate_api::v1;
 use quorate_coordinator::{
@@ -118,8 +118,7 @@ fn reads_report_what_is_loaded_and_where() {
         (names, listed.next_token.as_str()),
         (vec![("books", 2, false)], "")
     );
-    let names_of = |collection: &str| (owned(collection), String::new());
-    let (collection, database) = names_of("books");
+    let (collection, database) = (owned("books"), String::new());
     let partitions = v1::ShowLoadPartitionsRequest {
         database: database.clone(),
         collection: collection.clone(),
@@ -194,6 +193,7 @@ fn reads_report_what_is_loaded_and_where() {
 
 #[test]
 fn data_reads_report_a_growing_segment() {
+    // "books" gets id 2, and its default partition id 3. At log time 1, rows are reserved for 2,000 ms.
     let assign = v1::AssignSegmentRequest {
         request: None,
         wanted: vec![v1::WantedRows {
@@ -251,18 +251,18 @@ fn data_reads_report_a_growing_segment() {
         .response(&image)
         .expect("a page");
     assert_eq!(channels.channels, [channel]);
-    let no_shard = v1::GetRecoveryInfoRequest {
+    let missing_shard = v1::GetRecoveryInfoRequest {
         collection_id: 2,
         shard: 1,
         page: None,
     };
-    assert!(no_shard.response(&image).is_err());
+    assert!(missing_shard.response(&image).is_err());
 
-    let flushed = v1::GetFlushStateRequest {
+    let flush_state = v1::GetFlushStateRequest {
         until_segment_id: segment.id,
         ..Default::default()
     };
-    assert!(!flushed.response(&image).expect("a response").flushed);
+    assert!(!flush_state.response(&image).expect("a response").flushed);
     let size = v1::GetCollectionStatisticsRequest {
         collection_id: 2,
         partition_id: 0,

@@ -57,8 +57,7 @@ pub(crate) fn list(image: &Image) -> Vec<v1::RoleInfo> {
     image.roles().iter().map(info).collect()
 }
 
-/// Describes a role. Omits the candidates' ids, because anyone who knows the holder's id can release the
-/// role.
+/// Describes a role. Omits the candidates' ids, because anyone with the holder's id can release the role.
 pub(crate) fn info(role: &ElectedRole) -> v1::RoleInfo {
     let name_of = |found: Option<&RoleCandidate>| found.map(|found| found.name.clone()).unwrap_or_default();
     let candidate = |candidate: &RoleCandidate| v1::RoleCandidate {

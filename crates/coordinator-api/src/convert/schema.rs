@@ -45,8 +45,7 @@ impl IntoProto<v1::DefaultValue> for DefaultValue {
     }
 }
 
-/// Converts the schema of a new collection. The cluster assigns field ids, so those in the message are
-/// ignored.
+/// Converts the schema of a new collection. Ignores its field ids, because the cluster assigns them.
 pub(super) fn from_proto(schema: v1::Schema) -> Result<Schema, Malformed> {
     Ok(Schema {
         fields: list("fields", schema.fields, FIELDS_MAX, field_from_proto)?,
@@ -135,8 +134,8 @@ mod tests {
                     properties: [("k".to_owned(), "v".to_owned())].into(),
                     ..field("f", data_type.into_proto())
                 };
-                let read = from_proto(schema(declared.clone())).expect("well-formed");
-                let written: v1::Schema = read.into_proto();
+                let parsed = from_proto(schema(declared.clone())).expect("well-formed");
+                let written: v1::Schema = parsed.into_proto();
                 assert_eq!(written, schema(declared), "{data_type}");
             }
         }
@@ -148,7 +147,7 @@ mod tests {
             id: 7,
             ..field("f", v1::DataType::Int64.into())
         };
-        let read = from_proto(schema(declared)).expect("well-formed");
-        assert_eq!(read.fields[1].id, 0);
+        let parsed = from_proto(schema(declared)).expect("well-formed");
+        assert_eq!(parsed.fields[1].id, 0);
     }
 }

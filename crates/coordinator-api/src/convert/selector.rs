@@ -19,7 +19,6 @@ pub(crate) enum WorkerSelector {
     Name { name: String, kind: Option<WorkerKind> },
 }
 
-/// Why a name does not identify exactly one worker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WorkerLookupError {
     #[error("no live worker that accepts assignments is named {0}")]
@@ -60,6 +59,7 @@ impl WorkerSelector {
         let kinds = WorkerKind::ALL
             .iter()
             .filter(|other| kind.is_none_or(|kind| kind == **other));
+        // `work_as` is the worker id under which a session accepts assignments.
         let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.work_as);
         match named.collect::<Vec<_>>()[..] {
             [] => Err(WorkerLookupError::NotFound(name.clone())),
@@ -131,17 +131,17 @@ impl WorkSelector {
         self.target == Target::Channels && self.replica.is_none()
     }
 
-    /// Resolves the selector to at least one work item. For a segment, it includes items that do not
-    /// currently exist, so that `Explain` can give the reason.
+    /// Resolves the selector to at least one work item in `image`, a read-only view of the state. For a
+    /// segment, it includes items that do not exist, so that the `Explain` RPC can say why they do not.
     pub(crate) fn find(&self, image: &Image) -> Result<Vec<Work>, Rejection> {
-        let owner = image.describe_collection(&self.database, &self.collection)?;
-        let collection = owner.id;
+        let described = image.describe_collection(&self.database, &self.collection)?;
+        let collection = described.id;
         let (items, segment) = match self.target {
             Target::Channels => (self.channels(image, collection), None),
             Target::Channel(shard) => {
                 image.channel(collection, shard)?;
                 let mut channels = self.channels(image, collection);
-                // For a channel, `parts()` has the replica id at index 1 and the shard at index 2.
+                // For a channel, `parts()` returns (collection id, replica id, shard).
                 channels.retain(|work| work.parts().2 == u64::from(shard));
                 (channels, None)
             }
@@ -168,7 +168,7 @@ impl WorkSelector {
         match self.replica {
             Some(id) if items.is_empty() => {
                 Err(Rejection::Coordinator(CoordinatorRejection::ReplicaNotFound {
-                    collection: owner.name,
+                    collection: described.name,
                     id,
                 }))
             }
@@ -193,7 +193,7 @@ impl WorkSelector {
             segment,
         };
         let load = image.load(collection);
-        // A released replica may still hold the segment.
+        // A replica that is being released may still have a work item for the segment.
         let is_served = |replica: &QueryReplicaId| {
             let is_loaded = load.as_ref().is_some_and(|load| load.replica(*replica).is_some());
             is_loaded || image.work_state(in_replica(*replica)).is_some()
@@ -211,13 +211,13 @@ impl WorkSelector {
             return items;
         }
         if items.is_empty() {
-            // The segment is not loaded. Add a placeholder, so that `Explain` can report that.
+            // No replica serves the segment. A placeholder lets `Explain` report that it is not loaded.
             items.push(in_replica(QueryReplicaId(0)));
         }
         let tasks = image.work_items_of_scope(WorkKind::IndexTask, collection, segment.0);
         items.extend(tasks.map(|(work, _)| work));
         let results = image.index_results(collection, segment).into_iter();
-        let abandoned = results.filter(|result| matches!(result.outcome, IndexOutcome::GivenUp { .. }));
+        let abandoned = results.filter(|result| matches!(result.outcome, IndexOutcome::Abandoned { .. }));
         items.extend(abandoned.map(|result| Work::IndexTask {
             collection,
             segment,
@@ -229,7 +229,7 @@ impl WorkSelector {
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{CoordinatorReply, DataCommand, DataReply, WantedRows};
+    use quorate_coordinator::{CoordinatorReply, DataCommand, DataReply, RowRequest};
     use quorate_machine::{Command, Reply};
     use quorate_state::PageRequest;
     use quorate_types::Index;
@@ -263,7 +263,7 @@ mod tests {
                 named("q1", 9),
                 Some("worker.kind has the unknown value 9; the client may be from a newer release"),
             ),
-            ("a name", named("q1", 0), None),
+            ("a valid name", named("q1", 0), None),
         ];
         for (case, selector, want) in cases {
             let got = worker_selector("worker", selector).map_err(|malformed| malformed.to_string());
@@ -325,7 +325,7 @@ mod tests {
         let image = machine.image();
         let wanted = ["books", "papers"].map(|name| {
             let partitions = image.list_partitions("", name, &PageRequest::default());
-            WantedRows {
+            RowRequest {
                 collection: image
                     .describe_collection("", name)
                     .expect("the collection exists")
@@ -354,7 +354,7 @@ mod tests {
             .describe_collection("", "books")
             .expect("the collection exists")
             .id;
-        let replica = image.load(books).expect("it is loaded").replicas[0].id.0;
+        let replica = image.load(books).expect("books is loaded").replicas[0].id.0;
         let found = |collection: &str, change: &dyn Fn(&mut v1::WhichWork)| {
             let mut selector = v1::WhichWork {
                 collection: collection.to_owned(),
@@ -365,7 +365,7 @@ mod tests {
             let items = selector.find(&image).map_err(|rejection| rejection.to_string())?;
             Ok(items.iter().map(Work::kind).collect::<Vec<_>>())
         };
-        let all = [
+        let all_channels = [
             DataChannel,
             DataChannel,
             QueryChannel,
@@ -379,7 +379,7 @@ mod tests {
             ))
         };
         let cases: Vec<(&str, Result<Vec<WorkKind>, String>, Result<Vec<WorkKind>, String>)> = vec![
-            ("all channels", found("books", &|_| ()), Ok(all.into())),
+            ("all channels", found("books", &|_| ()), Ok(all_channels.into())),
             (
                 "a shard",
                 found("books", &|selector| selector.shard = Some(1)),

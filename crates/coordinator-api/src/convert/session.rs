@@ -1,4 +1,4 @@
-//! Converts workers and their sessions to and from messages.
+//! Converts workers and their sessions to and from protobuf messages.
 
 use quorate_api::v1;
 use quorate_coordinator::{LeaseId, Session, Worker, WorkerKind};
@@ -40,7 +40,6 @@ pub(crate) enum OpenRequest {
     Resume { session: LeaseId, epoch: Epoch },
 }
 
-/// Validates the first request of a stream.
 pub(crate) fn open_request(open: v1::OpenSession) -> Result<OpenRequest, Malformed> {
     match (open.session_id, open.epoch) {
         (0, 0) => {
@@ -161,7 +160,7 @@ mod tests {
                 "worker.zone",
             ),
             (
-                "a long group",
+                "a long resource group name",
                 with_worker(|worker| worker.resource_group = "n".repeat(256)),
                 "worker.resource_group",
             ),

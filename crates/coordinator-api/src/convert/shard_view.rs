@@ -9,12 +9,13 @@ use quorate_machine::Image;
 
 use super::{assignment, query};
 
-/// A cache of query nodes, all read from one image. `None` marks a node that is gone.
+/// A cache of query nodes, all read from one state view (`Image`). `None` marks a node whose session ended.
 pub(crate) type NodeCache = BTreeMap<WorkerId, Option<v1::QueryNode>>;
 
-/// Builds one message of a shard's view, which may span several. Each referenced node is listed once.
+/// Builds one message of a shard's view, as a view may span several. Each referenced node is listed once.
 pub(crate) struct ViewBuilder<'a> {
     image: &'a Image,
+    /// The work item of leading the shard, which identifies the shard and its replica.
     shard: Work,
     message: v1::ShardView,
     referenced: BTreeSet<WorkerId>,

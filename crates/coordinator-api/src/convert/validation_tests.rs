@@ -1,4 +1,4 @@
-//! Tests the validation of reads and writes.
+//! Tests the validation of requests: `check()` validates a read, and `proposal()` validates a write.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ fn long_token() -> v1::Page {
 fn names_and_properties_have_limits() {
     assert_validation! {
         proposal;
-        // The state machine checks for empty names.
+        // An empty name is valid here, because the state machine checks it later.
         AlterDatabaseRequest {} => VALID;
         AlterDatabaseRequest { name: text(255) } => VALID;
         AlterDatabaseRequest { name: text(256) } => "name has 256 bytes; at most 255 are allowed";
@@ -99,7 +99,7 @@ fn a_request_id_is_absent_or_complete() {
 }
 
 #[test]
-fn error_of_a_streamed_write_begins_with_its_kind() {
+fn error_of_a_streamed_write_is_prefixed_with_the_kind_of_write() {
     let write = v1::write_request::Write::CreateCollection(Default::default());
     assert_begins(streamed(write).map(drop), "create_collection.schema is missing");
 }
@@ -208,7 +208,7 @@ fn an_absent_description_is_not_an_empty_one() {
 
 #[test]
 fn malformed_data_request_names_the_field() {
-    let saved = |second| [message!(SavedSegment {}), second];
+    let after_valid = |second| [message!(SavedSegment {}), second];
     let binlogs = || [message!(Binlog {})];
     let long_id = message!(Checkpoint { message_id: [0; 256] });
     assert_validation! {
@@ -216,9 +216,9 @@ fn malformed_data_request_names_the_field() {
         AssignSegmentRequest { wanted: vec![message!(WantedRows {}); 257] } => "wanted has 257 entries";
         FlushRequest { segment_ids: [1; 257] } => "segment_ids has 257 entries";
         DropSegmentsRequest { segment_ids: [1; 257] } => "segment_ids has 257 entries";
-        SaveBinlogPathsRequest { segments: saved(message!(SavedSegment { state: 9 })) } =>
+        SaveBinlogPathsRequest { segments: after_valid(message!(SavedSegment { state: 9 })) } =>
             "segments[1].state has the unknown value 9";
-        SaveBinlogPathsRequest { segments: saved(message!(SavedSegment { binlogs: binlogs() })) } =>
+        SaveBinlogPathsRequest { segments: after_valid(message!(SavedSegment { binlogs: binlogs() })) } =>
             "segments[1].binlogs[0].kind has the unknown value 0";
         UpdateChannelCheckpointRequest { channels: [message!(ChannelCheckpoint {})] } =>
             "channels[0].checkpoint is missing";

@@ -1,4 +1,4 @@
-//! Validates watch requests, and converts changes to events.
+//! Validates watch requests, and converts changes of the coordinator's state to watch events.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,6 @@ enums! {
     }
 }
 
-/// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchStart {
     /// With the current state, followed by later changes.
@@ -28,13 +27,12 @@ pub(crate) enum WatchStart {
     From(Revision),
 }
 
-/// A validated watch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WatchOptions {
     pub(crate) start: WatchStart,
     /// The kinds to watch. Never empty.
     pub(crate) kinds: BTreeSet<ResourceKind>,
-    /// The client wants a message once the watch reaches this revision, even if there are no events.
+    /// The request's `tell_revision`: send a message on reaching this revision, even if there are no events.
     pub(crate) notify_at: Option<Revision>,
 }
 
@@ -84,12 +82,12 @@ pub(crate) fn events<'a>(
     })
 }
 
-/// An event for an object that exists in `image`.
-pub(crate) fn existing(existing: Resource, image: &Image) -> v1::Event {
+/// An event of a watch's initial state, for an object that exists in `image` (a read-only state view).
+pub(crate) fn initial_event(object: Resource, image: &Image) -> v1::Event {
     v1::Event {
-        kind: existing.kind().into_proto(),
+        kind: object.kind().into_proto(),
         revision: image.revision().0,
-        after: Some(resource(existing)),
+        after: Some(resource(object)),
         before: None,
     }
 }
@@ -188,7 +186,7 @@ mod tests {
             has_before_and_after.push((got[0].before.is_some(), got[0].after.is_some()));
 
             let others = v1::WatchRequest {
-                kinds: vec![2],
+                kinds: vec![v1::ResourceKind::Collection.into()],
                 ..Default::default()
             };
             let others = watch_options(&others).expect("well-formed");
@@ -199,7 +197,7 @@ mod tests {
         let image = machine.image();
         let states: Vec<v1::Event> = image
             .resources(ResourceKind::Database)
-            .map(|(_, resource)| existing(resource, &image))
+            .map(|(_, resource)| initial_event(resource, &image))
             .collect();
         assert_eq!(states.len(), 1);
         assert_eq!(

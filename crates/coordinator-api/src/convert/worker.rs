@@ -14,6 +14,7 @@ use super::read::{position, reads};
 use super::selector::WorkSelector;
 use super::{Malformed, page};
 
+// The planner's names are on the left of `<=>`, and the API's names for the same states on the right.
 enums! {
     AssignmentState <=> v1::explanation::Standing {
         Absent, Held, Moving;
@@ -38,7 +39,7 @@ reads! {
     }
 }
 
-/// Converts a worker. The caller sets `suspect` (no stream to the leader), which is not replicated state.
+/// Converts a worker. The caller sets `suspect` (the worker has no stream to the leader), which is local.
 fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     v1::WorkerInfo {
         worker_id: worker.id.0,
@@ -50,7 +51,7 @@ fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     }
 }
 
-/// Converts an assignment. It is `held` if the worker confirmed it in `epoch`, its live session's epoch.
+/// Converts an assignment. It is `held` if the worker confirmed it in its live session, which has `epoch`.
 fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     v1::WorkAssignment {
         held: assignment.is_held(epoch),
@@ -59,7 +60,6 @@ fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     }
 }
 
-/// Converts the planner's explanation of a work item's placement.
 pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explanation {
     let name = |worker: Option<WorkerId>| {
         let session = image.worker(worker?)?.session?;
@@ -74,7 +74,6 @@ pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explan
     }
 }
 
-/// Explains the placement of every selected work item.
 pub(crate) fn explain_response(
     image: &Image,
     now: LogTime,
@@ -84,7 +83,7 @@ pub(crate) fn explain_response(
     let explained = explain(image, now, &items);
     let whole_collection = items.first().filter(|_| selector.is_all());
     let (waiting, first_waiting) =
-        whole_collection.map_or((0, None), |work| waiting(image, work.collection()));
+        whole_collection.map_or((0, None), |work| unassigned_in(image, work.collection()));
     Ok(v1::ExplainResponse {
         explanations: explained
             .into_iter()
@@ -98,7 +97,7 @@ pub(crate) fn explain_response(
 
 /// Counts a collection's unassigned segments and index tasks, and returns the first. Scans the unassigned
 /// work of the whole cluster, but no assigned work.
-fn waiting(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
+fn unassigned_in(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
     let kinds = [WorkKind::QuerySegment, WorkKind::IndexTask].into_iter();
     let unassigned = kinds.flat_map(|kind| image.unassigned_work(kind));
     let mut in_collection = unassigned
@@ -108,7 +107,6 @@ fn waiting(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
     (u64::from(first.is_some()) + in_collection.count() as u64, first)
 }
 
-/// Describes a worker, with one page of its assignments.
 pub(crate) fn describe_response(
     image: &Image,
     id: WorkerId,
@@ -120,7 +118,7 @@ pub(crate) fn describe_response(
             id,
         }))?;
     let session = state.session.and_then(|session| image.session(session));
-    // A worker that is gone holds nothing, so use an epoch that no assignment can match.
+    // A worker without a session has confirmed nothing, so use an epoch that no assignment can match.
     let epoch = session.map_or(Epoch(u64::MAX), |session| session.epoch);
     let list = |page: &_| image.list_assignments(id, page);
     let (assignments, next_token) = page::read_with(page, list, |item| assignment(item, epoch))?;

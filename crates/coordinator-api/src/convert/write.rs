@@ -17,11 +17,9 @@ pub(crate) struct Proposal {
     pub(crate) request: Option<RequestId>,
 }
 
-/// A request that changes the state.
 pub(crate) trait Write: Sized + Send + 'static {
     type Response: Send + 'static;
 
-    /// Validates the request and converts it to a proposal.
     fn proposal(self) -> Result<Proposal, Malformed>;
 
     /// Converts the reply to the response. Returns `None` for the reply of another kind of write, which
@@ -113,9 +111,9 @@ pub(crate) struct StreamedWrite {
     pub(crate) to_response: fn(Reply) -> Option<v1::write_response::Answer>,
 }
 
+/// Defines `streamed` from the list of writes that a stream accepts. `Answer` is the oneof of responses.
 macro_rules! streamed {
     ($($field:literal $variant:ident $path:literal $request:ident $response:ident;)*) => {
-        /// Validates a write from a stream.
         pub(crate) fn streamed(write: v1::write_request::Write) -> Result<StreamedWrite, Malformed> {
             use v1::write_request::Write as Wrapped;
             use v1::write_response::Answer;

@@ -23,48 +23,47 @@ use super::handler::{Messages, RpcResult};
 use crate::context::ServiceContext;
 use crate::{deadline, status};
 
-/// Less than the five seconds that `cluster.proto` promises, to allow for transit time.
+/// An unchanged topology is resent this often: within the 5 s that `cluster.proto` promises, despite transit.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// How long to wait for an election to finish before notifying listeners. An election usually takes
 /// milliseconds. Telling thousands of clients first that there is no leader would delay it, and they have
 /// already seen their connection to the leader break.
-const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// With more streams than this, notifying all of them takes longer than an election and a commit, and
-/// competes with both for CPU. Updates are then staggered, after the election has settled. A client with a
-/// pending request is not delayed: it tries another replica, which holds or redirects the request, or it opts
-/// out with `hurried`. With fewer streams, an immediate update saves clients that retry.
+const ELECTION_WAIT: Duration = Duration::from_millis(100);
+/// With more streams than this, leader updates are delayed and staggered, because sending them all at once
+/// would take CPU from the election and the first commit. Requests do not wait for the update: a client
+/// retries at another replica, which queues or redirects the request. A client can also opt out of staggering
+/// with `hurried`. With fewer streams, updates are immediate, which spares clients those retries.
 const STAGGER_ABOVE_LISTENERS: usize = 16;
 /// The average interval between staggered updates.
 const STAGGER_INTERVAL: Duration = Duration::from_micros(500);
-/// The maximum time over which updates are staggered.
 const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster {
     context: ServiceContext,
     /// Each open topology stream holds a clone, so the reference count counts the listeners.
     listeners: Arc<()>,
-    /// Leadership changes, delayed by [`SETTLE_TIME`], for staggered streams. An election has several steps,
-    /// and each would otherwise wake thousands of streams while the election and the first requests need CPU.
-    settled: watch::Receiver<Leadership>,
+    /// Leadership changes, delayed by [`ELECTION_WAIT`], for staggered streams. Otherwise each step of
+    /// an election would wake thousands of streams while the election and the first requests need CPU.
+    debounced: watch::Receiver<Leadership>,
 }
 
 impl Cluster {
     pub(super) fn start(context: ServiceContext, lifecycle: &Lifecycle) -> Self {
-        let (publish, settled) = watch::channel(Leadership::default());
+        let (publish, debounced) = watch::channel(Leadership::default());
         let mut leadership = context.replica().leadership();
-        let settling = async move {
+        let debouncing = async move {
             while leadership.changed().await.is_ok() {
-                sleep(SETTLE_TIME).await;
+                sleep(ELECTION_WAIT).await;
                 publish.send_replace(leadership.borrow_and_update().clone());
             }
         };
         lifecycle
             .tasks
-            .spawn(lifecycle.abort.clone().run_until_cancelled_owned(settling));
+            .spawn(lifecycle.abort.clone().run_until_cancelled_owned(debouncing));
         Self {
             context,
             listeners: Arc::default(),
-            settled,
+            debounced,
         }
     }
 }
@@ -80,15 +79,15 @@ impl v1::cluster_server::Cluster for Cluster {
         if self.context.stopping().is_cancelled() {
             return Err(status::unavailable(Unavailable::Stopped));
         }
-        let mut settled = self.settled.clone();
+        let mut debounced = self.debounced.clone();
         // The first message covers everything published so far.
-        settled.mark_unchanged();
+        debounced.mark_unchanged();
         let watch = TopologyWatch {
             context: self.context.clone(),
             listeners: Arc::clone(&self.listeners),
             hurried: request.get_ref().hurried,
             leadership: self.context.replica().leadership(),
-            settled,
+            debounced,
             members: self.context.replica().members(),
             membership: Membership::default(),
             last_sent: Leadership::default(),
@@ -118,7 +117,7 @@ impl v1::cluster_server::Cluster for Cluster {
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> RpcResult<v1::TransferLeadershipResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         self.context.require_root(request.metadata(), deadline).await?;
         // Node 0 lets the leader choose its successor.
         let to = Some(NodeId(request.get_ref().to)).filter(|node| node.0 != 0);
@@ -136,7 +135,7 @@ struct TopologyWatch {
     /// The client asked for immediate updates, however many listeners there are.
     hurried: bool,
     leadership: watch::Receiver<Leadership>,
-    settled: watch::Receiver<Leadership>,
+    debounced: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<Member>>,
     membership: Membership,
     last_sent: Leadership,
@@ -151,7 +150,7 @@ impl TopologyWatch {
             let listeners = Arc::strong_count(&self.listeners);
             let staggered = (listeners > STAGGER_ABOVE_LISTENERS && !self.hurried).then_some(listeners);
             let leadership = match staggered {
-                Some(_) => &mut self.settled,
+                Some(_) => &mut self.debounced,
                 None => &mut self.leadership,
             };
             tokio::select! {
@@ -188,9 +187,9 @@ impl TopologyWatch {
                 Some(listeners) => sleep(stagger_window(listeners).mul_f64(entropy::random_fraction())).await,
                 None => {
                     let has_leader = |now: &Leadership| now.leader.is_some();
-                    // Ignore the result: if the election takes longer or the replica is gone, the next change
-                    // shows it.
-                    drop(timeout(SETTLE_TIME, self.leadership.wait_for(has_leader)).await);
+                    // Ignore the result: if the election takes longer or the replica is gone, the main loop
+                    // sees that as the next change.
+                    drop(timeout(ELECTION_WAIT, self.leadership.wait_for(has_leader)).await);
                 }
             }
         };
@@ -202,8 +201,7 @@ impl TopologyWatch {
         }
     }
 
-    /// Whether the term or the leader differs from the last message. A leader that starts serving is not a
-    /// change.
+    /// Whether the term or the leader differs from the last message. Ignores the `serving` flag.
     fn has_changed(&self) -> bool {
         let now = self.leadership.borrow();
         (now.term, &now.leader) != (self.last_sent.term, &self.last_sent.leader)

@@ -4,5 +4,4 @@ use futures_util::stream::BoxStream;
 use tonic::{Response, Status};
 
 pub(super) type RpcResult<T> = Result<Response<T>, Status>;
-/// A stream of response messages.
 pub(super) type Messages<T> = BoxStream<'static, Result<T, Status>>;

@@ -16,7 +16,7 @@ impl v1::ids_server::Ids for Ids {
             // An allocation with a request id goes through the log, so that a retry returns the same ids.
             return self.0.write(request).await;
         }
-        let (count, deadline) = (request.get_ref().count, deadline::of(request.metadata()));
+        let (count, deadline) = (request.get_ref().count, deadline::for_call(request.metadata()));
         self.0.check_leader()?;
         let allocated = self.0.replica().take_ids(count, deadline).await;
         let first = allocated

@@ -1,4 +1,4 @@
-//! Requires a login for `quorate.v1`, if the operator has asked for that. A stream is checked when it opens.
+//! Middleware that requires a login for `quorate.v1` calls, if configured. A stream is checked when it opens.
 
 use std::sync::Arc;
 
@@ -34,7 +34,10 @@ fn needs_login(path: &str) -> bool {
 async fn check(State(login): State<Login>, request: Request, next: Next) -> Response {
     if needs_login(request.uri().path()) {
         let metadata = MetadataMap::from_headers(request.headers().clone());
-        let required = login.0.require_login(&metadata, deadline::of(&metadata)).await;
+        let required = login
+            .0
+            .require_login(&metadata, deadline::for_call(&metadata))
+            .await;
         if let Err(error) = required {
             return status::unauthorized(error).into_http();
         }

@@ -1,4 +1,5 @@
-//! The `Members` and `PendingMembers` services: membership changes.
+//! The `Members` service changes the Raft membership. `PendingMembers` records members that an operator has
+//! announced but that have not started yet; an announcement is stored only while etcd authentication is on.
 
 use quorate_api::v1;
 use quorate_machine::Command;
@@ -22,7 +23,7 @@ impl v1::members_server::Members for Members {
         &self,
         request: Request<v1::ChangeMembersRequest>,
     ) -> RpcResult<v1::ChangeMembersResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let change = member::change(request.into_inner()).map_err(status::malformed)?;
         self.0.check_leader()?;
@@ -41,16 +42,19 @@ impl v1::pending_members_server::PendingMembers for Members {
         &self,
         request: Request<v1::AddPendingMemberRequest>,
     ) -> RpcResult<v1::AddPendingMemberResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
-        let new = member::new_member(request.into_inner()).map_err(status::malformed)?;
+        let new_member = member::new_member(request.into_inner()).map_err(status::malformed)?;
         let image = self.0.image(deadline).await?;
-        let is_member = self.started_members().iter().any(|member| new.matches(member));
+        let is_member = self
+            .started_members()
+            .iter()
+            .any(|member| new_member.matches(member));
         if image.kv_auth().is_on() && !is_member {
-            let command = Command::from(new);
+            let command = Command::from(new_member);
             image.supports(&command).map_err(status::rejected)?;
             drop(image);
-            let request = None;
+            let request = None; // The proposal has no request id.
             self.0.propose(&Proposal { command, request }, deadline).await?;
         }
         Ok(Response::new(v1::AddPendingMemberResponse {}))
@@ -60,7 +64,7 @@ impl v1::pending_members_server::PendingMembers for Members {
         &self,
         request: Request<v1::ListPendingMembersRequest>,
     ) -> RpcResult<v1::ListPendingMembersResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let mut pending = self.0.image(deadline).await?.pending_members();
         let started = self.started_members();

@@ -1,4 +1,4 @@
-//! The `Roles` service: role elections.
+//! The `Roles` service: leader election for external processes, one of which holds each named role.
 
 use std::time::Duration;
 
@@ -24,14 +24,14 @@ impl v1::roles_server::Roles for Roles {
         &self,
         request: Request<v1::RoleHeartbeatRequest>,
     ) -> RpcResult<v1::RoleHeartbeatResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let command = role::heartbeat(request.into_inner()).map_err(status::malformed)?;
         let status = self.propose(command, deadline).await?;
         Ok(Response::new(role::heartbeat_response(status)))
     }
 
     async fn wait(&self, request: Request<v1::WaitRoleRequest>) -> RpcResult<v1::WaitRoleResponse> {
-        let deadline = deadline::of(request.metadata()).min(Instant::now() + WAIT_MAX);
+        let deadline = deadline::for_call(request.metadata()).min(Instant::now() + WAIT_MAX);
         let last_seen = request.into_inner();
         let name = role::role_name(last_seen.role).map_err(status::malformed)?;
         let roles = self.roles_if_leader()?;
@@ -44,7 +44,7 @@ impl v1::roles_server::Roles for Roles {
     }
 
     async fn list(&self, request: Request<v1::ListRolesRequest>) -> RpcResult<v1::ListRolesResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let name = request.into_inner().role.map(role::role_name).transpose();
         let name = name.map_err(status::malformed)?;
         let image = self.0.image(deadline).await?;
@@ -59,7 +59,7 @@ impl v1::roles_server::Roles for Roles {
         &self,
         request: Request<v1::TransferRoleRequest>,
     ) -> RpcResult<v1::TransferRoleResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let name = request.get_ref().role.clone();
         let command = role::transfer(request.into_inner()).map_err(status::malformed)?;

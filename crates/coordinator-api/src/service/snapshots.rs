@@ -53,13 +53,13 @@ impl v1::snapshots_server::Snapshots for Snapshots {
     type SaveStream = Messages<v1::SaveSnapshotResponse>;
 
     async fn save(&self, request: Request<v1::SaveSnapshotRequest>) -> RpcResult<Self::SaveStream> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         self.context.require_root(request.metadata(), deadline).await?;
         self.context.check_leader()?;
         let backup_stream = self.begin(deadline).await;
         let backup_stream = backup_stream.map_err(status::unavailable)?;
-        // Authentication may have been enabled since the first check, and the backup would then hold the
-        // token secret.
+        // Authentication may have been enabled since the first check, and the backup would then contain the
+        // secret that signs login tokens.
         self.context.require_root(request.metadata(), deadline).await?;
         let messages = stream::unfold(backup_stream, |mut backup_stream| async move {
             let message = backup_stream.next().await?;

@@ -34,7 +34,7 @@ impl v1::timestamps_server::Timestamps for Timestamps {
         &self,
         request: Request<v1::AllocTimestampRequest>,
     ) -> RpcResult<v1::AllocTimestampResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let counts = [count(request.get_ref())?];
         let mut allocated = allocate(&self.0, &counts, deadline).await?;
         let allocated = allocated

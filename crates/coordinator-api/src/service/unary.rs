@@ -1,8 +1,7 @@
 //! The services in which every method is one command or one read of the state machine. `with_methods!` lists
 //! the methods of each.
 //!
-//! The methods share one instance of tonic's server code, which the generated servers would compile once for
-//! each of them.
+//! The methods pass raw bytes, so that tonic's generic server code is compiled once, not once per method.
 
 use std::convert::Infallible;
 
@@ -48,7 +47,6 @@ const SERVICES: &[&[Method]] = &[
     with_methods!(SegmentIndexes, methods),
 ];
 
-/// Adds a route for each method of [`SERVICES`].
 pub(super) fn routes(router: Router, context: &ServiceContext) -> Router {
     SERVICES
         .iter()

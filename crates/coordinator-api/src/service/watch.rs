@@ -24,11 +24,11 @@ use tonic::{Request, Response, Status};
 
 use super::handler::{Messages, RpcResult};
 use crate::context::ServiceContext;
-use crate::convert::watch::{WatchOptions, WatchStart, events, existing, watch_options};
+use crate::convert::watch::{WatchOptions, WatchStart, events, initial_event, watch_options};
 use crate::limits::{WATCH_MESSAGE_BYTES, WATCH_MESSAGE_EVENTS};
 use crate::status;
 
-/// Less than the promised five seconds, to allow for transit time.
+/// The interval between progress messages: less than the promised five seconds, to allow for transit time.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(4);
 
 pub(super) struct Watch(pub(super) ServiceContext);
@@ -52,6 +52,7 @@ impl Watch {
     fn begin(&self, options: WatchOptions) -> Result<ChangeWatch, Unavailable> {
         let replica = self.0.replica();
         let image = replica.read_stale()?.image;
+        // A deliberate bug that tests can enable, to prove that they detect a gap in a watch.
         quorate_types::sabotage!(WatchGap => if matches!(options.start, WatchStart::From(from) if from.0 > 1) {
             let start = WatchStart::Now;
             return self.begin(WatchOptions { start, ..options });
@@ -84,7 +85,7 @@ fn state(image: Image, options: &WatchOptions) -> State {
         .clone()
         .into_iter()
         .flat_map(move |kind| source.resources(kind));
-    Box::new(resources.map(move |(_, resource)| existing(resource, &image)))
+    Box::new(resources.map(move |(_, resource)| initial_event(resource, &image)))
 }
 
 struct ChangeWatch {
@@ -93,6 +94,7 @@ struct ChangeWatch {
     options: WatchOptions,
     /// The part of the initial state that has not been sent yet.
     state: Option<State>,
+    /// Whether the client has been told that it has caught up (a message with `synced` set).
     is_synced: bool,
     last_sent: Instant,
     stopping: CancellationToken,

@@ -1,5 +1,4 @@
-//! The `Workers` service: lists workers and their assignments, explains placement, drains workers and moves
-//! work.
+//! The `Workers` service: lists workers and their assignments, explains placement, and drains or moves work.
 
 use std::sync::Arc;
 
@@ -44,7 +43,7 @@ impl v1::workers_server::Workers for Workers {
         &self,
         request: Request<v1::DescribeWorkerRequest>,
     ) -> RpcResult<v1::DescribeWorkerResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let query = request.into_inner();
         page::check(query.page.as_ref()).map_err(status::malformed)?;
         let selector = worker_selector("worker", query.worker).map_err(status::malformed)?;
@@ -58,7 +57,7 @@ impl v1::workers_server::Workers for Workers {
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> RpcResult<v1::DrainResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let worker_id = self
             .set_draining(request.into_inner().worker, true, deadline)
             .await?;
@@ -66,7 +65,7 @@ impl v1::workers_server::Workers for Workers {
     }
 
     async fn resume(&self, request: Request<v1::ResumeRequest>) -> RpcResult<v1::ResumeResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let worker_id = self
             .set_draining(request.into_inner().worker, false, deadline)
             .await?;
@@ -74,7 +73,7 @@ impl v1::workers_server::Workers for Workers {
     }
 
     async fn move_work(&self, request: Request<v1::MoveWorkRequest>) -> RpcResult<v1::MoveWorkResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let query = request.into_inner();
         let selector = work_selector("work", query.work).map_err(status::malformed)?;
         let to = worker_selector("to", query.to).map_err(status::malformed)?;
@@ -97,7 +96,7 @@ impl v1::workers_server::Workers for Workers {
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> RpcResult<v1::ExplainResponse> {
-        let deadline = deadline::of(request.metadata());
+        let deadline = deadline::for_call(request.metadata());
         let selector = work_selector("work", request.into_inner().work).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
         let response = explain_response(&image, self.now(&image)?, &selector);
@@ -113,6 +112,7 @@ impl Workers {
         info.suspect = session.is_some_and(|session| !self.attachments.has(session));
     }
 
+    /// The current time on the planner's clock. `image` is a read-only view of the state.
     fn now(&self, image: &Image) -> Result<LogTime, Status> {
         let now = self.context.replica().planning_time(image);
         now.map_err(status::unavailable)

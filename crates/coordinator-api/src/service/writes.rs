@@ -1,7 +1,7 @@
 //! The `Writes` service: many writes in flight on one stream.
 //!
 //! Writes are proposed in arrival order. Those that arrive together do not wait for each other, so they share
-//! a flush, and each gets its response as soon as it is applied. With [`WRITES_IN_FLIGHT_MAX`] in flight,
+//! an fsync, and each gets its response once it is applied. With [`WRITES_IN_FLIGHT_MAX`] in flight,
 //! the server stops reading the stream, and HTTP/2 flow control blocks the client.
 //!
 //! A write that is malformed, is rejected or has an unknown outcome fails without affecting the others. If
@@ -87,8 +87,7 @@ impl WriteStream {
         None
     }
 
-    /// Starts a write. The first poll adds it to the proposer's queue, so polling it here preserves the
-    /// order.
+    /// Starts a write. Its first poll queues the proposal, so polling here preserves the arrival order.
     async fn start_write(&mut self, request: v1::WriteRequest) {
         let mut write: WriteFuture = Box::pin(execute(self.context.clone(), request));
         let first = poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await;

@@ -1,14 +1,12 @@
-//! Maps each session to its stream, and ends the stream as soon as the session is replaced, closed or
-//! expired.
+//! Maps each worker session to its gRPC stream, and ends the stream once the session has ended.
 //!
 //! A broken stream marks its session as suspect (it expires soon unless it is resumed) only if:
 //!
 //! - The session has no newer stream, so a worker that has already reconnected is not affected.
 //! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
-//! - The server did not close the connection as unresponsive. Such a worker may be slow, and keeps its TTL.
+//! - The server did not close the connection as unresponsive. A slow worker keeps its full TTL.
 //!
-//! Each change set is read once for all streams, and also feeds [`super::pending_updates`]. There is at most
-//! one entry for each open stream.
+//! One task watches the state for all streams, and also passes the changes to [`super::pending_updates`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,7 +42,6 @@ const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// cause another election.
 const CONCURRENT_UPDATES_MAX: usize = 1;
 
-/// The open session streams of this replica.
 #[derive(Debug)]
 pub(crate) struct Attachments {
     state: Mutex<State>,
@@ -186,7 +183,7 @@ impl Attachments {
         }
     }
 
-    /// Waits for the next change set, and processes all change sets up to the current image.
+    /// Waits for the next change set, and processes all change sets up to the current state.
     async fn process_changes(
         &self,
         watcher: &mut Watcher,

@@ -17,7 +17,6 @@ use super::update_batch::UpdateBatch;
 
 /// Changes arrive in bursts; wait this long to batch them.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
-/// The interval between checks whether a deferred release can be sent.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A deferred release is sent after this long, even if the shard leaders have not confirmed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +40,7 @@ struct DeferredReleases {
 
 #[derive(Debug)]
 struct DeferredRelease {
-    /// The shard leaders that may search the segment on this worker until they apply the view at `since`.
+    /// The shard leaders that may search the segment on this worker until they apply the views at `since`.
     leaders: Vec<WorkerId>,
     since: Revision,
     deadline: Instant,
@@ -95,6 +94,7 @@ impl DeferredReleases {
     }
 }
 
+/// Whether the worker confirmed the assignment in its current session.
 fn is_held_in_session(image: &Image, worker: WorkerId, assignment: &Assignment) -> bool {
     let session = image
         .worker(worker)
@@ -172,8 +172,7 @@ impl Notifier {
         subscription.mark_sent(view);
         message.view = view.map_or(0, |view| view.0);
         deferred.ready.clear();
-        // Do not advance past a deferred release: a worker that resumes at another replica must still receive
-        // it.
+        // Do not advance past a deferred release, which a worker that resumes elsewhere must still receive.
         if deferred.waiting.is_empty() {
             *known_revision = until;
         }

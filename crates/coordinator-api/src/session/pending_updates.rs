@@ -20,10 +20,9 @@ const BACKLOG_MAX: usize = 4_096;
 /// The maximum number of workers whose last change is tracked. Beyond it, the map is cleared, and a worker
 /// that resumes from an earlier revision gets the full state.
 const TRACKED_WORKERS_MAX: usize = 131_072;
-/// Roughly how long an applied change takes to be recorded here.
-const RECORD_DELAY: Duration = Duration::from_millis(1);
+/// The polling interval while waiting for an applied change to be recorded here, which takes about this long.
+const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The unsent changes of all subscribed workers.
 #[derive(Debug, Default)]
 pub(crate) struct PendingUpdates {
     state: Mutex<State>,
@@ -43,13 +42,13 @@ struct TrackedRevisions {
     after: Revision,
     /// The last recorded revision.
     until: Revision,
-    /// The state at `until`. Updates may hold it for seconds, so its watch history is stripped, which would
-    /// otherwise keep far more memory alive than the rest of the old state.
+    /// The state at `until`. Its watch history is stripped, because updates may keep it alive for seconds,
+    /// and an old history needs far more memory than the rest of an old state.
     image: Image,
     /// The revision of each worker's last change.
     last: BTreeMap<WorkerId, Revision>,
-    /// Every subscriber was scheduled for a message at this revision or later.
-    refreshed: Revision,
+    /// The revision at which all subscribers, even idle ones, were last scheduled for a message.
+    all_notified_at: Revision,
 }
 
 /// The changes that an image still has in its history.
@@ -61,20 +60,18 @@ pub(crate) struct RecentHistory {
     pub(crate) last: BTreeMap<WorkerId, Revision>,
 }
 
-/// The changes that one worker has not been sent yet.
 #[derive(Debug)]
 struct WorkerBacklog {
     subscription_id: u64,
     wake: Arc<Notify>,
-    /// No update is built from a state older than this revision.
+    /// No update is built from a state older than this revision, so that it reflects the worker's own writes.
     from: Revision,
     full_state: bool,
     changes: BTreeSet<WorkerUpdate>,
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
     needs_message: bool,
-    /// Work items that the worker has reported as released, failed or built since the current update was
-    /// taken.
+    /// Work items that the worker has reported as released, failed or built since the last `take`.
     finished: BTreeSet<Work>,
     view_progress: ViewProgress,
 }
@@ -166,7 +163,7 @@ impl PendingUpdates {
             until,
             image: image.without_history(),
             last: history.last,
-            refreshed: until,
+            all_notified_at: until,
         });
         state
             .subscriptions
@@ -205,8 +202,8 @@ impl PendingUpdates {
         // A replica that starts now has history only from `oldest_retained`. If it becomes the leader, every
         // worker with an older revision needs the full state. Avoid that by advancing the revisions of idle
         // workers.
-        if oldest_retained > tracked.refreshed {
-            tracked.refreshed = tracked.until;
+        if oldest_retained > tracked.all_notified_at {
+            tracked.all_notified_at = tracked.until;
             subscriptions
                 .values_mut()
                 .for_each(|backlog| backlog.add(WorkerUpdate::Worker));
@@ -256,6 +253,7 @@ impl Subscription {
         self.worker
     }
 
+    /// Runs `act` on the backlog. Returns `None` if this subscription was replaced or tracking has not begun.
     fn with_backlog<T>(
         &self,
         act: impl FnOnce(&mut WorkerBacklog, &TrackedRevisions) -> Option<T>,
@@ -278,7 +276,7 @@ impl Subscription {
         loop {
             match self.with_backlog(is_ready) {
                 Some(true) => return,
-                Some(false) => sleep(RECORD_DELAY).await,
+                Some(false) => sleep(RECORD_POLL_INTERVAL).await,
                 None => self.wake.notified().await,
             }
         }

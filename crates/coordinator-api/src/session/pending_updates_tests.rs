@@ -1,4 +1,5 @@
-//! Tests which updates each worker gets, and the tracking of shard views.
+//! Tests which updates each worker gets, and the tracking of shard views (the locations of segments).
+//! `subscribe` takes the revision that the worker knows, and the minimum revision of its next update.
 
 use quorate_coordinator::{AlterDatabase, CollectionId, CreateDatabase};
 use quorate_machine::{Command, Machine};
@@ -21,7 +22,6 @@ fn image() -> Image {
     Machine::genesis().image()
 }
 
-/// An empty history that starts after `until`.
 fn empty_history(until: u64) -> RecentHistory {
     RecentHistory {
         after: Revision(until),
@@ -64,10 +64,10 @@ fn only_a_worker_that_missed_changes_gets_the_full_state() {
     let no_changes = Some((Some(vec![]), 30));
     let cases = [
         ("a new session", 0, full.clone()),
-        ("before tracking started", 9, full.clone()),
-        ("before its last change", 19, full),
-        ("at its last change", 20, no_changes.clone()),
-        ("ahead of this replica", 31, no_changes),
+        ("resumes from before tracking began", 9, full.clone()),
+        ("resumes before its last change", 19, full),
+        ("resumes at its last change", 20, no_changes.clone()),
+        ("resumes ahead of this replica", 31, no_changes),
     ];
     for (name, known_revision, want) in cases {
         let subscription = updates.subscribe(WORKER, Revision(known_revision), Revision(0));
@@ -91,10 +91,10 @@ fn history_from_before_tracking_began_is_used() {
     updates.begin(image(), Revision(10), history);
     let (full, no_changes) = (Some((None, 10)), Some((Some(vec![]), 10)));
     let cases = [
-        ("at its last change", WORKER, 5, no_changes.clone()),
-        ("before its last change", WORKER, 4, full.clone()),
-        ("at the start of the history", OTHER, 3, no_changes),
-        ("before the start of the history", OTHER, 2, full),
+        ("resumes at its last change", WORKER, 5, no_changes.clone()),
+        ("resumes before its last change", WORKER, 4, full.clone()),
+        ("resumes at the history's start", OTHER, 3, no_changes),
+        ("resumes before the history's start", OTHER, 2, full),
     ];
     for (name, worker, known_revision, want) in cases {
         let subscription = updates.subscribe(worker, Revision(known_revision), Revision(0));
@@ -102,7 +102,6 @@ fn history_from_before_tracking_began_is_used() {
     }
 }
 
-/// A state whose oldest changes have been compacted.
 fn image_with_compacted_history() -> Image {
     let mut machine = Machine::genesis();
     let name = || "d".to_owned();
@@ -139,7 +138,7 @@ fn idle_worker_gets_a_new_revision_when_history_is_compacted() {
     assert_eq!(
         next_update(&subscription),
         Some((Some(vec![]), now.0)),
-        "a replica that starts now has no earlier history"
+        "the worker must learn a revision that a new leader's history still covers"
     );
     updates.record(Vec::new(), image, now.next());
     assert_eq!(next_update(&subscription), None, "the revision is sent only once");
@@ -168,7 +167,7 @@ fn update_is_never_older_than_the_workers_own_writes() {
     assert_eq!(next_update(&subscription), Some((Some(vec![]), 2)));
     subscription.resend([channel(3)], Revision(4));
     change(&updates, 3, WORKER, [1]);
-    assert_eq!(next_update(&subscription), None, "the state predates the report");
+    assert_eq!(next_update(&subscription), None, "the state predates the resend");
     change(&updates, 4, OTHER, [1]);
     assert_eq!(next_update(&subscription), Some((Some(vec![1, 3]), 4)));
 }
@@ -190,7 +189,7 @@ fn shard_leader_is_current_once_it_acknowledges_its_views() {
     let updates = tracking_from(1);
     let node = updates.subscribe(OTHER, Revision(1), Revision(0));
     let has_applied = |since| node.have_applied(&[WORKER], Revision(since));
-    assert!(has_applied(9), "there is no such worker");
+    assert!(has_applied(9), "a missing shard leader is not waited for");
     let leader = updates.subscribe(WORKER, Revision(1), Revision(0));
     assert!(
         has_applied(1) && !has_applied(2),

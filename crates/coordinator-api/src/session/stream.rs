@@ -2,8 +2,8 @@
 //!
 //! A keepalive is acknowledged only after a ReadIndex round confirms the renewal. An election or a short
 //! partition delays the response, and never ends the session. If another replica leads, the stream ends with
-//! a redirect. An orderly end never marks the session as suspect, which would expire it unless the worker
-//! resumed it soon. Reports are acknowledged once committed.
+//! a redirect. A broken stream marks the session as suspect, so that it expires unless the worker resumes it
+//! soon; an orderly end does not. A worker's reports on its assignments are acknowledged once committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,6 @@ use crate::convert::session::{OpenRequest, open_request};
 use crate::convert::{Malformed, assignment};
 use crate::status;
 
-/// A client has this long to send the first request on a new stream.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one attempt to open, renew or close a session, or to commit a command.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -170,6 +169,7 @@ impl AttachStream {
         }
     }
 
+    /// Opens or resumes the session. Returns its lease grant, and whether the session was resumed.
     async fn grant(&self, request: OpenRequest) -> Result<(Grant, bool), Next> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let fail = |error| Next::Fail(status::unavailable(error));
@@ -279,8 +279,7 @@ impl AttachStream {
                     .await
             }
             Some(RequestKind::Seen(seen)) => self.acknowledge_view(seen.view),
-            // The close itself ends the session, so do not watch `session_ended` here: it would look like
-            // fencing.
+            // The close itself ends the session, so ignore `session_ended`, which would report `Fenced`.
             Some(RequestKind::Close(_)) => tokio::select! {
                 next = self.close(session, epoch) => next,
                 hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
@@ -367,10 +366,10 @@ impl AttachStream {
             Ok(reports) => reports,
             Err(error) => return malformed(error.under("report")),
         };
-        let finishes = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
+        let ends_assignment = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
         let finished: Vec<_> = reports
             .iter()
-            .filter(|report| finishes(&report.status))
+            .filter(|report| ends_assignment(&report.status))
             .map(|report| report.work)
             .collect();
         let command = WorkCommand::Report {
@@ -380,8 +379,7 @@ impl AttachStream {
         };
         match self.commit(command).await {
             Ok(Ok(WorkReply::Reported { stale })) => {
-                // The worker ignores updates to these items until its report is acknowledged, so send them
-                // again.
+                // The worker ignores updates to these items until its report is acknowledged, so resend them.
                 if let Ok(local) = self.context.replica().read_stale() {
                     notifier.resend(finished, local.image.revision());
                 }
@@ -405,8 +403,7 @@ impl AttachStream {
         };
         match self.commit(WorkCommand::Drain { worker, draining }).await {
             Ok(Ok(_)) => Next::Wait,
-            // This kind of worker, or this cluster's release, has no assignments, so the worker is already
-            // drained.
+            // Rejected: the worker's kind or the cluster's version has no assignments, so it is drained.
             Ok(Err(_)) => Next::Send(ResponseKind::Assignments(v1::Assignments {
                 anew: true, // The (empty) list replaces all assignments.
                 revision: 1,

@@ -21,11 +21,11 @@ const SEGMENTS_PER_MESSAGE: usize = 256;
 #[derive(Debug)]
 pub(super) struct UpdateBatch {
     worker: WorkerId,
+    /// A read-only view of the state at the revision `until`, from which all messages are built.
     image: Image,
     until: Revision,
     items: WorkItems,
-    /// Full views that remain to be sent, each with the last segment sent so far, or `None` if it has not
-    /// started.
+    /// Full views that remain to be sent, each with the last segment sent so far (`None` at first).
     shards: Vec<(Work, Option<SegmentId>)>,
     /// Incremental changes to views, in reverse order.
     changes: Vec<WorkerUpdate>,
@@ -98,8 +98,8 @@ impl UpdateBatch {
         };
         self.add_assignments(&mut message, finished, defer_release);
         if matches!(&self.items, WorkItems::Changed(items) if items.is_empty()) {
-            let mut capacity = SEGMENTS_PER_MESSAGE;
-            while capacity > 0 && self.add_view(&mut message, &mut capacity).is_some() {}
+            let mut budget = SEGMENTS_PER_MESSAGE;
+            while budget > 0 && self.add_view(&mut message, &mut budget).is_some() {}
         }
         self.has_views |= !message.shards.is_empty();
         message
@@ -121,8 +121,7 @@ impl UpdateBatch {
                     if finished.contains(&assigned.work) {
                         continue;
                     }
-                    // A worker drops whatever a full list omits, so list a deferred release as a normal
-                    // assignment.
+                    // A worker drops what a full list omits, so list a deferred release as a normal item.
                     assigned.release &= !defer_release(image, &assigned);
                     Self::add_assignment(image, &assigned, message, &mut self.shards);
                 }
@@ -159,7 +158,7 @@ impl UpdateBatch {
     }
 
     /// Adds the next part of a view to `message`. Returns `None` if no view is left.
-    fn add_view(&mut self, message: &mut v1::Assignments, capacity: &mut usize) -> Option<()> {
+    fn add_view(&mut self, message: &mut v1::Assignments, budget: &mut usize) -> Option<()> {
         let image = &self.image;
         if let Some((shard_work, after)) = self.shards.last_mut() {
             let mut view = shard_view::ViewBuilder::new(image, *shard_work, &mut self.nodes);
@@ -167,12 +166,12 @@ impl UpdateBatch {
                 view.begin();
             }
             let mut flushed = image.flushed_shard_segments(*shard_work, after.unwrap_or_default());
-            for (id, segment) in flushed.by_ref().take(*capacity) {
+            for (id, segment) in flushed.by_ref().take(*budget) {
                 *after = Some(id);
-                *capacity -= 1;
+                *budget -= 1;
                 segment.into_iter().for_each(|segment| view.add_segment(segment));
             }
-            *capacity = capacity.saturating_sub(1);
+            *budget = budget.saturating_sub(1);
             message.shards.push(view.finish());
             if flushed.next().is_none() {
                 self.shards.pop();
@@ -181,10 +180,10 @@ impl UpdateBatch {
         }
         let shard_work = shard_of(self.changes.last()?)?;
         let mut view = shard_view::ViewBuilder::new(image, shard_work, &mut self.nodes);
-        while *capacity > 0
+        while *budget > 0
             && let Some(change) = self.changes.pop_if(|change| shard_of(change) == Some(shard_work))
         {
-            *capacity -= 1;
+            *budget -= 1;
             match change {
                 WorkerUpdate::Segment(_, id) => match image.shard_segment(shard_work, id) {
                     Some(segment) => view.add_segment(segment),

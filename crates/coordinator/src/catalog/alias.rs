@@ -4,8 +4,7 @@
 //! database, and an alias cannot point at another alias. Creating an existing alias is an error only if it
 //! points at another collection. Dropping a missing alias is not an error.
 //!
-//! Here a collection's row lists its aliases, so that watchers of the collection see them change. That is why
-//! their number is limited.
+//! A collection's row lists its aliases, so that its watchers see them change. This limits their number.
 
 use quorate_state::{Rows, ScopedName, Table, TableTag, truncated};
 

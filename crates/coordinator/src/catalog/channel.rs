@@ -2,7 +2,7 @@
 //!
 //! There are few physical channels, shared by all collections. Each shard has a virtual channel on one of
 //! them. A new collection is given the least used physical channels, breaking ties by number, so that the
-//! load is spread and every replica chooses the same. A collection uses each physical channel at most once,
+//! load is spread and the choice is deterministic. A collection uses each physical channel at most once,
 //! which limits its number of shards.
 
 use quorate_state::{Rows, Table, TableTag};
@@ -11,7 +11,7 @@ use quorate_types::limits::PHYSICAL_CHANNELS;
 use crate::object_id::CollectionId;
 use crate::txn::Txn;
 
-const USE: Table<(), ChannelUse> = Table::new(TableTag::ChannelUse);
+const USE_COUNTS: Table<(), ChannelUse> = Table::new(TableTag::ChannelUse);
 
 /// The name of a physical channel is this prefix and its number.
 const PREFIX: &str = "q-dml_";
@@ -30,7 +30,7 @@ pub struct Shard {
 pub(crate) struct ChannelUse(pub(crate) [u32; PHYSICAL_CHANNELS as usize]);
 
 impl ChannelUse {
-    /// The `shards` least used channels, in the order in which a collection's shards take them.
+    /// The `shards` least used channels, least used first.
     fn least_used(&self, shards: usize) -> Vec<usize> {
         let mut channels: Vec<usize> = (0..self.0.len()).collect();
         channels.sort_by_key(|&channel| self.0[channel]);
@@ -38,7 +38,6 @@ impl ChannelUse {
         channels
     }
 
-    /// Adds a collection's shards to the use counts.
     pub(crate) fn add(&mut self, shards: &[Shard]) {
         for channel in self.channels_of(shards) {
             self.0[channel] += 1;
@@ -62,9 +61,8 @@ fn number(physical_channel: &str) -> Option<usize> {
     physical_channel.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// Allocates channels for a new collection.
 pub(crate) fn allocate(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) -> Vec<Shard> {
-    let mut used = USE.get(txn, ()).unwrap_or_default();
+    let mut used = USE_COUNTS.get(txn, ()).unwrap_or_default();
     let chosen = used.least_used(shards as usize);
     let shards: Vec<Shard> = (0..)
         .zip(chosen)
@@ -74,25 +72,23 @@ pub(crate) fn allocate(txn: &mut Txn<'_>, collection: CollectionId, shards: u32)
         })
         .collect();
     used.add(&shards);
-    USE.put(txn, (), &used);
+    USE_COUNTS.put(txn, (), &used);
     shards
 }
 
-/// Releases the channels of a dropped collection.
 pub(crate) fn release_channels(txn: &mut Txn<'_>, shards: &[Shard]) {
-    let mut used = USE.get(txn, ()).unwrap_or_default();
+    let mut used = USE_COUNTS.get(txn, ()).unwrap_or_default();
     used.remove(shards);
-    USE.put(txn, (), &used);
+    USE_COUNTS.put(txn, (), &used);
 }
 
 /// How many shards use each physical channel.
 pub(crate) fn in_use(rows: &impl Rows) -> ChannelUse {
-    USE.get(rows, ()).unwrap_or_default()
+    USE_COUNTS.get(rows, ()).unwrap_or_default()
 }
 
-/// Whether a row of this table is valid.
-pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
-    USE.decode(key, value).is_some()
+pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+    USE_COUNTS.decode(key, value).is_some()
 }
 
 #[cfg(test)]

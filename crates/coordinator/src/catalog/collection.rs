@@ -41,18 +41,17 @@ codes! {
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct Collection {
     pub id: CollectionId,
-    /// The database it is in.
     pub database_id: DatabaseId,
     /// The name, which is unique among the collections and aliases of its database.
     pub name: String,
     pub description: String,
     pub schema: Schema,
-    /// The shards, in index order.
     pub shards: Vec<Shard>,
     /// The default consistency level of searches.
     pub consistency_level: ConsistencyLevel,
     pub properties: Properties,
     pub created_at: LogTime,
+    /// The number of partitions.
     pub partitions: u32,
     /// The aliases that point at it, sorted.
     pub aliases: Vec<String>,
@@ -77,7 +76,6 @@ pub(crate) fn put(txn: &mut Txn<'_>, collection: &Collection) {
     COLLECTIONS.put(txn, collection.id, collection);
 }
 
-/// Whether a database has collections.
 pub(crate) fn any_in(rows: &impl Rows, database: DatabaseId) -> bool {
     BY_NAME
         .scan(rows, BY_NAME.prefix(database), None)
@@ -90,7 +88,7 @@ pub(crate) fn is_own_name(rows: &impl Rows, database: DatabaseId, name: &str) ->
     BY_NAME.has(rows, (database, name))
 }
 
-/// A collection by its own name. An alias is rejected.
+/// Looks up a collection by its own name. An alias is rejected.
 pub(crate) fn by_own_name(rows: &impl Rows, database: &str, name: &str) -> Result<Collection, Rejection> {
     let database_id = database::find(rows, database)?;
     if alias::exists(rows, database_id, name) {
@@ -101,7 +99,7 @@ pub(crate) fn by_own_name(rows: &impl Rows, database: &str, name: &str) -> Resul
     Ok(COLLECTIONS.get(rows, id).expect(INDEXED_ROW_EXISTS))
 }
 
-/// A collection's id by its name or an alias.
+/// Looks up a collection's id by its name or an alias.
 pub(crate) fn find(rows: &impl Rows, database: &str, name: &str) -> Result<CollectionId, Rejection> {
     let database_id = database::find(rows, database)?;
     BY_NAME
@@ -121,7 +119,7 @@ pub(crate) fn exists(rows: &impl Rows, id: CollectionId) -> bool {
     COLLECTIONS.has(rows, id)
 }
 
-/// Checks that the collection exists. The segments of a dropped collection may still have rows.
+/// Checks that the collection exists. A segment does not prove that, as it outlives its collection.
 pub(crate) fn check_exists(rows: &impl Rows, id: CollectionId) -> Result<(), Rejection> {
     exists(rows, id)
         .then_some(())
@@ -132,7 +130,7 @@ pub(crate) fn by_id(rows: &impl Rows, id: CollectionId) -> Option<Collection> {
     COLLECTIONS.get(rows, id)
 }
 
-/// A collection by its name or an alias.
+/// Looks up a collection by its name or an alias.
 pub(crate) fn describe(rows: &impl Rows, database: &str, name: &str) -> Result<Collection, Rejection> {
     let id = find(rows, database, name)?;
     Ok(COLLECTIONS.get(rows, id).expect(INDEXED_ROW_EXISTS))
@@ -159,12 +157,10 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Collection> {
     COLLECTIONS.decode(key, value)
 }
 
-/// Decodes the id in a row of the name index.
-pub(crate) fn read_name(key: &[u8], value: &[u8]) -> Option<CollectionId> {
+pub(crate) fn indexed_id(key: &[u8], value: &[u8]) -> Option<CollectionId> {
     BY_NAME.decode(key, value)
 }
 
-/// The collection's key in the name index.
 pub(crate) fn name_key(collection: &Collection) -> Vec<u8> {
     BY_NAME.key((collection.database_id, &collection.name))
 }

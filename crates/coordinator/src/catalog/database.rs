@@ -58,17 +58,14 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Database> {
     DATABASES.decode(key, value)
 }
 
-/// Decodes the id in a row of the name index.
-pub(crate) fn read_name(key: &[u8], value: &[u8]) -> Option<DatabaseId> {
+pub(crate) fn indexed_id(key: &[u8], value: &[u8]) -> Option<DatabaseId> {
     BY_NAME.decode(key, value)
 }
 
-/// The database's key in the name index.
 pub(crate) fn name_key(database: &Database) -> Vec<u8> {
     BY_NAME.key(&database.name)
 }
 
-/// Replaces an empty database name with the default.
 pub(crate) fn or_default(database: &str) -> &str {
     if database.is_empty() {
         DEFAULT_DATABASE

@@ -1,8 +1,8 @@
 //! The catalog: databases, collections, partitions, aliases and channels, with Milvus' semantics.
 //!
 //! The rules follow Milvus 2.5 and 2.6 (`internal/proxy/{util,task}.go`, `internal/rootcoord/*.go`,
-//! `pkg/common`, `configs/milvus.yaml`), restated in our own words. Where those releases differ, each file
-//! says which it follows. Functions, struct fields, clustering keys and adding fields are not supported.
+//! `pkg/common`, `configs/milvus.yaml`). Where those releases differ, each file
+//! says which it follows. Milvus functions, struct fields, clustering keys and adding fields are unsupported.
 
 pub(crate) mod alias;
 pub(crate) mod channel;

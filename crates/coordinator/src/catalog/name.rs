@@ -1,4 +1,4 @@
-//! Validates names.
+//! Validates the names of catalog objects and fields.
 //!
 //! As in Milvus (`internal/proxy/util.go`), the name of a database, collection, alias or field starts with a
 //! letter or an underscore, followed by letters, digits and underscores. A partition name may also start with
@@ -46,23 +46,23 @@ pub(crate) fn check(kind: NameKind, name: &str) -> Result<(), Rejection> {
 }
 
 fn broken_rule(kind: NameKind, name: &str) -> Option<NameRule> {
-    let partition = kind == NameKind::Partition;
+    let is_partition = kind == NameKind::Partition;
     let Some(first) = name.bytes().next() else {
         return Some(NameRule::Empty);
     };
     if name.len() > NAME_BYTES_MAX {
         return Some(NameRule::TooLong);
     }
-    if first != b'_' && !first.is_ascii_alphabetic() && !(partition && first.is_ascii_digit()) {
-        return Some(if partition {
+    if first != b'_' && !first.is_ascii_alphabetic() && !(is_partition && first.is_ascii_digit()) {
+        return Some(if is_partition {
             NameRule::PartitionFirstCharacter
         } else {
             NameRule::FirstCharacter
         });
     }
-    let allowed = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric() || (partition && byte == b'-');
+    let allowed = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric() || (is_partition && byte == b'-');
     if !name.bytes().all(allowed) {
-        return Some(if partition {
+        return Some(if is_partition {
             NameRule::PartitionCharacter
         } else {
             NameRule::Character

@@ -23,14 +23,12 @@ pub const DEFAULT_PARTITION: &str = "_default";
 #[allow(missing_docs)] // The names are self-explanatory.
 pub struct Partition {
     pub id: PartitionId,
-    /// The collection that it belongs to.
     pub collection_id: CollectionId,
     /// The name, which is unique in the collection.
     pub name: String,
     pub created_at: LogTime,
 }
 
-/// Whether a collection has a partition.
 pub(crate) fn exists(rows: &impl Rows, collection: CollectionId, id: PartitionId) -> bool {
     PARTITIONS.has(rows, (collection, id))
 }
@@ -40,7 +38,6 @@ pub(crate) fn has(rows: &impl Rows, database: &str, collection: &str, name: &str
     Ok(BY_NAME.has(rows, (collection, name)))
 }
 
-/// A partition by its name.
 pub(crate) fn describe(
     rows: &impl Rows,
     database: &str,
@@ -54,7 +51,6 @@ pub(crate) fn describe(
         .expect("the index refers to an existing partition"))
 }
 
-/// A partition's id by its name.
 pub(crate) fn find(rows: &impl Rows, collection: &Collection, name: &str) -> Result<PartitionId, Rejection> {
     let id = BY_NAME.get(rows, (collection.id, name));
     id.ok_or_else(|| Rejection::PartitionNotFound {
@@ -84,12 +80,10 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Partition> {
     PARTITIONS.decode(key, value)
 }
 
-/// Decodes the id in a row of the name index.
-pub(crate) fn read_name(key: &[u8], value: &[u8]) -> Option<PartitionId> {
+pub(crate) fn indexed_id(key: &[u8], value: &[u8]) -> Option<PartitionId> {
     BY_NAME.decode(key, value)
 }
 
-/// The partition's key in the name index.
 pub(crate) fn name_key(partition: &Partition) -> Vec<u8> {
     BY_NAME.key((partition.collection_id, &partition.name))
 }

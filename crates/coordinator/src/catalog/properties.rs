@@ -20,7 +20,6 @@ const BOOLEANS: &[&str] = &["mmap.enabled", PARTITION_KEY_ISOLATION];
 /// Restricts searches to one value of the partition key, so it needs a partition key.
 const PARTITION_KEY_ISOLATION: &str = "partitionkey.isolation";
 
-/// Validates the properties of any object.
 pub(crate) fn check(parameter: &str, properties: &Properties) -> Result<(), Rejection> {
     check_count(parameter, properties.len(), PROPERTIES_MAX)?;
     for (key, value) in properties {
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_merge() {
+    fn merge_sets_and_removes_keys_but_not_the_same_key() {
         let old = properties(&[("a", "1"), ("b", "2")]);
         let set = properties(&[("b", "3"), ("c", "4")]);
         let merged = merge(&old, &set, &["a".into(), "x".into()]).expect("no conflict");

@@ -1,4 +1,5 @@
-//! The stored form of the catalog's rows and of their parts.
+//! Maps catalog objects to their stored protobuf messages. In the macros, fields before a `;` keep their
+//! name, and `key Type = pattern => [fields]` lists the fields that come from the row's key.
 
 use prost::Message;
 use quorate_format::v1;

@@ -3,7 +3,7 @@
 //! As in Milvus (`createCollectionTask.PreExecute` in `internal/proxy/task.go`, `internal/proxy/util.go`,
 //! `checkFieldSchema` in `internal/rootcoord/util.go`), a schema has exactly one primary key, which is an
 //! int64 or a varchar, one to four vectors, and at most one partition key. Only some fields can be nullable
-//! or have a default value. Vectors cannot be null, as in 2.5 and 2.6.0; later releases allow it. Parameters
+//! or have a default value. Vectors cannot be null, as in Milvus 2.5 and 2.6.0 (but not later). Parameters
 //! that do not apply to a field's type are rejected, whereas Milvus ignores most of them.
 
 #[cfg(test)]
@@ -74,27 +74,23 @@ pub enum DefaultValue {
 pub struct Field {
     /// Assigned by the state machine, from 100 upwards in schema order; 0 in a command.
     pub id: u64,
-    /// The name, which is unique in the schema.
     pub name: String,
     pub description: String,
     pub data_type: DataType,
-    /// The element type of an array.
     pub element_type: Option<DataType>,
-    /// Whether this is the primary key.
     pub primary_key: bool,
     /// Whether the system generates the primary key's values.
     pub auto_id: bool,
     /// Whether this field decides the partition of an entity.
     pub partition_key: bool,
-    /// Whether the value may be missing.
     pub nullable: bool,
-    /// The value to use when it is missing.
+    /// The value of an entity that omits this field.
     pub default_value: Option<DefaultValue>,
-    /// The dimension of a vector that is not sparse; otherwise 0.
+    /// The dimension of a dense vector field; 0 for other types.
     pub dimension: u32,
-    /// The maximum bytes of a varchar, or of each varchar in an array; otherwise 0.
+    /// The maximum bytes of a varchar, or of each varchar in an array; 0 for other types.
     pub max_length: u32,
-    /// The maximum number of elements of an array; otherwise 0.
+    /// The maximum number of elements of an array; 0 for other types.
     pub max_capacity: u32,
     pub properties: Properties,
 }
@@ -136,8 +132,7 @@ impl Schema {
         self.fields.iter().any(|field| field.partition_key)
     }
 
-    /// Returns a copy with field ids assigned in order.
-    pub(crate) fn numbered(&self) -> Self {
+    pub(crate) fn with_field_ids(&self) -> Self {
         let mut schema = self.clone();
         for (id, field) in (FIELD_ID_FIRST..).zip(&mut schema.fields) {
             field.id = id;
@@ -240,7 +235,7 @@ fn field_error(field: &Field, rule: SchemaRule) -> Rejection {
 }
 
 impl Field {
-    /// The first rule that the field breaks on its own.
+    /// The first rule that this field breaks by itself. A `..Stray` rule forbids a parameter for this type.
     fn broken_rule(&self) -> Option<SchemaRule> {
         if self.description.len() > DESCRIPTION_BYTES_MAX {
             return Some(SchemaRule::DescriptionTooLong);

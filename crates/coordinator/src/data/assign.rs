@@ -1,8 +1,8 @@
-//! Reserves space for rows in segments, which tells a proxy where to write.
+//! Reserves space in segments for the entities (rows) that a proxy will insert, like Milvus' AssignSegmentID.
 //!
 //! Each partition and shard has at most one growing segment, and its reservations never exceed its capacity.
 //! Reserved rows may arrive until the reservation expires, and the segment cannot be flushed before then.
-//! Nothing checks that they do arrive.
+//! The coordinator does not check that the rows arrive.
 
 use quorate_state::{check_count, check_range};
 use quorate_types::LogTime;
@@ -11,7 +11,7 @@ use quorate_types::limits::{
     SEGMENT_ROWS_MIN,
 };
 
-use super::command::{AssignedRows, DataReply, WantedRows};
+use super::command::{AssignedRows, DataReply, RowRequest};
 use super::segment::Segment;
 use super::{flush, segment_tables};
 use crate::catalog::schema::{DataType, Field, Schema};
@@ -24,17 +24,17 @@ use crate::txn::Txn;
 const VARIABLE_BYTES: u64 = 256;
 
 /// Reserves space for each request whose partition and shard exist.
-pub(crate) fn assign(txn: &mut Txn<'_>, wanted: &[WantedRows]) -> Result<DataReply, Rejection> {
+pub(crate) fn assign(txn: &mut Txn<'_>, wanted: &[RowRequest]) -> Result<DataReply, Rejection> {
     check_count("wanted", wanted.len(), ASSIGNMENTS_PER_REQUEST_MAX)?;
-    for wanted in wanted {
-        check_range("wanted.rows", wanted.rows, 1, ROWS_PER_ASSIGNMENT_MAX)?;
+    for request in wanted {
+        check_range("wanted.rows", request.rows, 1, ROWS_PER_ASSIGNMENT_MAX)?;
     }
     let until = LogTime(txn.log_time.0.saturating_add(ASSIGNMENT_MS));
     let mut rows = Vec::with_capacity(wanted.len());
-    for (position, wanted) in (0..).zip(wanted) {
-        let mut left = wanted.rows;
+    for (position, request) in (0..).zip(wanted) {
+        let mut left = request.rows;
         while left > 0 {
-            let Some(segment) = growing_or_new(txn, wanted) else {
+            let Some(segment) = growing_or_new(txn, request) else {
                 break;
             };
             let reserved = reserve(txn, segment, left, until);
@@ -49,13 +49,13 @@ pub(crate) fn assign(txn: &mut Txn<'_>, wanted: &[WantedRows]) -> Result<DataRep
 }
 
 /// The growing segment of the requested partition and shard, or a new one. `None` if either does not exist.
-fn growing_or_new(txn: &mut Txn<'_>, wanted: &WantedRows) -> Option<Segment> {
-    let &WantedRows {
+fn growing_or_new(txn: &mut Txn<'_>, request: &RowRequest) -> Option<Segment> {
+    let &RowRequest {
         collection,
         partition,
         shard,
         ..
-    } = wanted;
+    } = request;
     if !partition::exists(txn, collection, partition) {
         return None;
     }
@@ -76,7 +76,7 @@ fn reserve(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime)
     segment.rows_assigned += rows;
     segment.assigned_until = until;
     let assigned = AssignedRows {
-        wanted: 0,
+        wanted: 0, // The caller sets the index of the request.
         segment: segment.id,
         rows,
     };

@@ -13,11 +13,9 @@ use crate::object_id::{CollectionId, PartitionId, SegmentId};
 pub(crate) struct DataAudit {
     /// The index rows that must exist, with their segments.
     expected: BTreeMap<Vec<u8>, SegmentId>,
-    /// The index rows that exist.
     found: BTreeMap<Vec<u8>, SegmentId>,
     expected_sizes: BTreeMap<(CollectionId, PartitionId), DataSize>,
     found_sizes: BTreeMap<(CollectionId, PartitionId), DataSize>,
-    /// The largest segment id.
     pub(crate) last_id: u64,
 }
 
@@ -77,7 +75,7 @@ impl DataAudit {
         if self.expected_sizes != self.found_sizes {
             let id = self.found_sizes.len() as u64;
             return Err(Inconsistency::Object {
-                what: "the partition sizes; partition count",
+                what: "the partition sizes; partition count", // The message continues with `id`.
                 id,
             });
         }

@@ -60,15 +60,15 @@ impl Binlog {
     }
 
     /// Returns `None` if the message is invalid, or a newer release wrote it.
-    fn from_format(log: v1::Binlog) -> Option<Self> {
-        if log.fields.len() != log.bytes.len() {
+    fn from_format(binlog: v1::Binlog) -> Option<Self> {
+        if binlog.fields.len() != binlog.bytes.len() {
             return None;
         }
-        let files = log.fields.into_iter().zip(log.bytes);
+        let files = binlog.fields.into_iter().zip(binlog.bytes);
         Some(Self {
-            id: log.id,
-            kind: BinlogKind::from_number(log.kind)?,
-            rows: log.rows,
+            id: binlog.id,
+            kind: BinlogKind::from_number(binlog.kind)?,
+            rows: binlog.rows,
             files: files.map(|(field, bytes)| BinlogFile { field, bytes }).collect(),
         })
     }
@@ -79,17 +79,21 @@ stored_with! {
 }
 
 /// Validates binlogs without reading the state.
-pub(crate) fn check(parameter: &str, logs: &[Binlog]) -> Result<(), Rejection> {
-    check_count(parameter, logs.len(), BINLOGS_PER_SAVE_MAX)?;
-    let ids: BTreeSet<_> = logs.iter().map(|log| log.id).collect();
-    if ids.len() < logs.len() {
+pub(crate) fn check(parameter: &str, binlogs: &[Binlog]) -> Result<(), Rejection> {
+    check_count(parameter, binlogs.len(), BINLOGS_PER_SAVE_MAX)?;
+    let ids: BTreeSet<_> = binlogs.iter().map(|binlog| binlog.id).collect();
+    if ids.len() < binlogs.len() {
         return Err(Rejection::shape(parameter, ShapeRule::NamedTwice));
     }
-    for log in logs {
-        if log.id == 0 {
+    for binlog in binlogs {
+        if binlog.id == 0 {
             return Err(Rejection::shape(format!("{parameter}.id"), ShapeRule::Empty));
         }
-        check_count(&format!("{parameter}.files"), log.files.len(), BINLOG_FIELDS_MAX)?;
+        check_count(
+            &format!("{parameter}.files"),
+            binlog.files.len(),
+            BINLOG_FIELDS_MAX,
+        )?;
     }
     Ok(())
 }

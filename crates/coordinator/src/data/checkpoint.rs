@@ -1,7 +1,7 @@
 //! Channel checkpoints: the position from which a data node resumes when it takes over a channel.
 //!
-//! A checkpoint only moves forward, and only the channel's assigned worker can move it. Only that worker
-//! knows whether everything before the checkpoint is in files, so this is not checked.
+//! A checkpoint only moves forward, and only the channel's assigned worker can move it. The coordinator
+//! trusts that worker to have written everything before the checkpoint to binlog files.
 
 use bytes::Bytes;
 use quorate_format::v1;
@@ -9,7 +9,7 @@ use quorate_state::{Rows, Table, TableTag, check_count, check_length, stored_row
 use quorate_types::limits::{CHANNELS_PER_REQUEST_MAX, MESSAGE_ID_BYTES_MAX};
 use quorate_types::{Epoch, LogTime};
 
-use super::command::{DataReply, MovedCheckpoint};
+use super::command::{CheckpointUpdate, DataReply};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::txn::Txn;
@@ -39,35 +39,35 @@ pub(crate) fn update(
     txn: &mut Txn<'_>,
     session: LeaseId,
     epoch: Epoch,
-    channels: &[MovedCheckpoint],
+    channels: &[CheckpointUpdate],
 ) -> Result<DataReply, Rejection> {
     check_count("channels", channels.len(), CHANNELS_PER_REQUEST_MAX)?;
-    for moved in channels {
+    for update in channels {
         check_length(
             "channels.message_id",
-            moved.message_id.len(),
+            update.message_id.len(),
             MESSAGE_ID_BYTES_MAX,
         )?;
     }
     let worker = reporting_worker(txn, session, epoch)?;
-    let mut stale = Vec::new();
-    for (position, moved) in (0..).zip(channels) {
-        if !consumes(txn, worker, moved.collection, moved.shard) {
-            stale.push(position);
+    let mut not_assigned = Vec::new();
+    for (position, update) in (0..).zip(channels) {
+        if !consumes(txn, worker, update.collection, update.shard) {
+            not_assigned.push(position);
             continue;
         }
-        let channel = (moved.collection, moved.shard);
-        let is_ahead = get(txn, channel).is_none_or(|known| moved.timestamp > known.timestamp);
+        let channel = (update.collection, update.shard);
+        let is_ahead = get(txn, channel).is_none_or(|known| update.timestamp > known.timestamp);
         if is_ahead {
             let checkpoint = Checkpoint {
-                timestamp: moved.timestamp,
-                message_id: moved.message_id.clone(),
+                timestamp: update.timestamp,
+                message_id: update.message_id.clone(),
                 moved_at: txn.log_time,
             };
             CHECKPOINTS.put(txn, channel, &checkpoint);
         }
     }
-    Ok(DataReply::Moved { stale })
+    Ok(DataReply::CheckpointsUpdated { not_assigned })
 }
 
 /// The checkpoint of a channel. `None` means that it is read from the beginning.
@@ -75,7 +75,6 @@ pub(crate) fn get(rows: &impl Rows, channel: (CollectionId, u32)) -> Option<Chec
     CHECKPOINTS.get(rows, channel)
 }
 
-/// Deletes the checkpoints of a dropped collection.
 pub(crate) fn remove(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) {
     for shard in 0..shards {
         if CHECKPOINTS.has(txn, (collection, shard)) {
@@ -84,7 +83,7 @@ pub(crate) fn remove(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) {
     }
 }
 
-/// The worker id of the reporting session, which must be live.
+/// The worker id (`work_as`) of the reporting session, which must be live. `None` if it accepts no work.
 pub(crate) fn reporting_worker(
     rows: &impl Rows,
     session: LeaseId,

@@ -1,4 +1,4 @@
-//! The commands on segments and channels, and their results.
+//! The commands on segments and channels, and their results. "Files" are a segment's binlog files.
 
 use bytes::Bytes;
 use quorate_types::{Epoch, LogTime};
@@ -11,22 +11,18 @@ use crate::segment_state::SegmentState;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub enum DataCommand {
-    /// Reserves space in segments for the rows of proxies.
-    AssignSegment {
-        /// The requests. Each is handled separately.
-        wanted: Vec<WantedRows>,
-    },
+    /// Reserves space in segments for the rows that proxies will insert.
+    AssignSegment { wanted: Vec<RowRequest> },
     /// Seals segments, so that data nodes flush them.
     Flush {
         collection: CollectionId,
         /// The segments to seal. Empty means all growing ones.
         segments: Vec<SegmentId>,
     },
-    /// Seals all segments of all collections, in steps.
+    /// Seals all segments of all collections, through a background job.
     FlushAll,
-    /// Seals the segments that are due by age or idleness, and skips the others.
+    /// Seals those of the segments that are old or idle enough, and skips the others.
     SealSegments {
-        /// The segments, from any collections.
         segments: Vec<(CollectionId, SegmentId)>,
     },
     /// Records the binlogs that a data node has written.
@@ -37,14 +33,13 @@ pub enum DataCommand {
         session: LeaseId,
         epoch: Epoch,
         /// The new checkpoints. A checkpoint that is not ahead of the stored checkpoint changes nothing.
-        channels: Vec<MovedCheckpoint>,
+        channels: Vec<CheckpointUpdate>,
     },
     /// Replaces the inputs of a compaction with its outputs.
     CompleteCompaction(CompleteCompaction),
     /// Drops segments.
     DropSegments {
         collection: CollectionId,
-        /// The segments to drop.
         segments: Vec<SegmentId>,
     },
     /// Purges a batch of dropped segments whose retention time has passed.
@@ -54,7 +49,7 @@ pub enum DataCommand {
 /// A request for space in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
-pub struct WantedRows {
+pub struct RowRequest {
     pub collection: CollectionId,
     pub partition: PartitionId,
     /// The index of the shard in the collection, from 0.
@@ -73,12 +68,12 @@ pub struct SaveBinlogPaths {
     /// The shard that all the segments belong to.
     pub shard: u32,
     /// The reports, which are applied in order.
-    pub segments: Vec<SavedSegment>,
+    pub segments: Vec<SegmentReport>,
 }
 
 /// A data node's report on one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SavedSegment {
+pub struct SegmentReport {
     /// The segment.
     pub segment: SegmentId,
     /// All rows of the segment up to this timestamp are now in files. A report of new rows must advance it.
@@ -91,7 +86,7 @@ pub struct SavedSegment {
 
 /// A new checkpoint for a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MovedCheckpoint {
+pub struct CheckpointUpdate {
     /// The collection.
     pub collection: CollectionId,
     /// The index of the shard in the collection, from 0.
@@ -147,9 +142,9 @@ pub enum DataReply {
         gone: Vec<SegmentId>,
     },
     /// The checkpoints were updated.
-    Moved {
+    CheckpointsUpdated {
         /// The indexes, in the command, of channels that the worker does not consume.
-        stale: Vec<u32>,
+        not_assigned: Vec<u32>,
     },
     /// The outputs have replaced the inputs.
     Compacted,

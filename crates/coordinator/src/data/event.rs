@@ -5,9 +5,8 @@ use super::segment::Segment;
 /// A change to the segments of one collection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SegmentEvent<'a> {
-    /// All rows of the segment are now in files.
+    /// All rows of the segment are now in binlog files.
     Flushed(&'a Segment),
-    /// The segment was dropped.
     Dropped(&'a Segment),
     /// A compaction replaced some segments with others.
     Compacted {
@@ -16,6 +15,6 @@ pub(crate) enum SegmentEvent<'a> {
         /// The outputs, which are flushed.
         outputs: &'a [Segment],
     },
-    /// The row of a dropped segment is being purged.
+    /// The metadata of a dropped segment is being purged.
     Purged(&'a Segment),
 }

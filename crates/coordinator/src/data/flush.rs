@@ -19,13 +19,11 @@ use crate::work;
 use crate::work::item::Work;
 use crate::work::job::{self, JobKind};
 
-/// The most segments that a flush of all collections seals at once in one collection. Beyond that, the
-/// collection gets its own background job.
+/// During `FlushAll`, a collection with more growing segments than this gets its own job to seal them.
 const SEALED_AT_ONCE_MAX: usize = 4;
 
-/// Seals a growing segment, and notifies its data node.
 pub(crate) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
-    segment.enter(SegmentState::Sealed, txn.log_time);
+    segment.set_state(SegmentState::Sealed, txn.log_time);
     segment_tables::put(txn, &segment);
     notify_data_node(txn, &segment);
 }
@@ -39,7 +37,7 @@ pub(crate) fn notify_data_node(txn: &mut Txn<'_>, segment: &Segment) {
     work::bump_generation(txn, channel, CHANNEL_WEIGHT);
 }
 
-/// Seals the named segments, or all of the collection's if none is named.
+/// Seals the named segments, or all growing segments of the collection if none is named.
 pub(crate) fn flush(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -60,7 +58,6 @@ pub(crate) fn flush(
     Ok(DataReply::Flushing { until })
 }
 
-/// Starts a background job that seals the segments of all collections.
 pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
     job::begin(txn, JobKind::FlushAll, CollectionId(0), 0);
     DataReply::Flushing {
@@ -83,15 +80,15 @@ fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
     }
 }
 
-/// Flushes the first collection after `after`. Returns its id, or `None` at the end.
+/// A step of the `FlushAll` job: flushes the collection after id `after`. Returns its id; `None` at the end.
 pub(crate) fn flush_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let collection = collection::next_after(txn, CollectionId(after))?;
     seal_all(txn, collection.id, SEALED_AT_ONCE_MAX);
     Some(collection.id.0)
 }
 
-/// Seals the first unflushed segment after `after` and up to `until`, if it is growing. Returns its id, or
-/// `None` at the end.
+/// A step of the `SealSegments` job: seals the next unflushed segment with an id in `after + 1..=until`, if
+/// it is growing. Returns its id, or `None` at the end.
 pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64, after: u64) -> Option<u64> {
     let next = segment_tables::unflushed(txn, collection, SegmentId(after)).next();
     let segment = next.filter(|segment| segment.id.0 <= until)?;
@@ -119,5 +116,5 @@ pub(crate) fn seal_due(
     Ok(DataReply::Sealed { count })
 }
 
-/// The weight of a channel on a data node. All channels weigh the same.
+/// How much a channel counts toward a data node's load in balancing. All channels count the same.
 pub(crate) const CHANNEL_WEIGHT: u64 = 1;

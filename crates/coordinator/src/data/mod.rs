@@ -1,6 +1,6 @@
 //! The data coordinator: segments, and the channels that their rows arrive through.
 //!
-//! From feature level 5 on, the channel of every shard is either assigned to one data node or waiting for
+//! From feature level (cluster version) 5 on, each shard's channel is assigned to one data node or waits for
 //! one. Each reported row is in exactly one segment, and is counted once. No operation scans all segments:
 //! unflushed, growing and dropped segments have indexes, and background jobs do bulk changes in steps.
 //!
@@ -11,7 +11,6 @@ pub(crate) mod assign;
 pub(crate) mod audit;
 pub(crate) mod binlog;
 pub(crate) mod checkpoint;
-
 pub(crate) mod command;
 pub(crate) mod event;
 pub(crate) mod flush;

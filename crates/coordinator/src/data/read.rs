@@ -1,4 +1,4 @@
-//! Reads of segments and channels.
+//! Queries on segments and channels. A `rows` parameter is the coordinator's table storage, not entities.
 //!
 //! A page of a listing scans a bounded number of segments, so a filter that matches few of a million segments
 //! is not slow. A query for open (not yet flushed) segments visits no others.
@@ -83,7 +83,7 @@ pub struct ChannelWorker {
 }
 
 /// The key to resume after, without the table's tag. A client can forge a token, so the key may be invalid.
-fn resume<K: FixedKey>(page: &PageRequest, prefix: &[u8]) -> Result<Option<K>, Rejection> {
+fn resume_key<K: FixedKey>(page: &PageRequest, prefix: &[u8]) -> Result<Option<K>, Rejection> {
     let Some(key) = page.after(prefix)? else {
         return Ok(None);
     };
@@ -92,7 +92,6 @@ fn resume<K: FixedKey>(page: &PageRequest, prefix: &[u8]) -> Result<Option<K>, R
         .ok_or_else(|| Rejection::shape("page.token", ShapeRule::Token))
 }
 
-/// Lists the segments of a collection in id order.
 pub(crate) fn list(
     rows: &impl Rows,
     collection: CollectionId,
@@ -100,7 +99,7 @@ pub(crate) fn list(
     page: &PageRequest,
 ) -> Result<Page<Segment>, Rejection> {
     check_exists(rows, collection)?;
-    let after = resume::<(CollectionId, SegmentId)>(page, &SEGMENTS.prefix(collection))?;
+    let after = resume_key::<(CollectionId, SegmentId)>(page, &SEGMENTS.prefix(collection))?;
     let after = after.map_or(SegmentId(0), |(_, id)| id);
     let to_item = |segment: Segment| {
         let key = SEGMENTS.key((collection, segment.id));
@@ -135,7 +134,6 @@ pub(crate) fn is_flushed(
     Ok(is_flushed)
 }
 
-/// The size of the data in a collection, or in one of its partitions.
 pub(crate) fn size(
     rows: &impl Rows,
     collection: CollectionId,
@@ -218,9 +216,9 @@ pub(crate) fn channels(
         }
         None => CHECKPOINTS.start(),
     };
-    let after = resume::<(CollectionId, u32)>(page, &prefix)?;
+    let after = resume_key::<(CollectionId, u32)>(page, &prefix)?;
     let first = collection.or(after.map(|(id, _)| id));
-    // The collection in which the previous page ended may have more shards.
+    // Subtract one to start at the collection in which the previous page ended: it may have more shards.
     let first = first.map_or(0, |id| id.0.saturating_sub(1));
     let mut next = collection::next_after(rows, CollectionId(first));
     let collections = std::iter::from_fn(|| {
@@ -255,7 +253,6 @@ pub(crate) fn to_seal<R: Rows>(
     due.map(|segment| (segment.collection, segment.id))
 }
 
-/// Whether any dropped segment can be purged at `now`.
 pub(crate) fn any_to_purge(rows: &impl Rows, now: LogTime) -> bool {
     purge_cutoff(now).is_some_and(|until| segment_tables::dropped_until(rows, until).next().is_some())
 }

@@ -1,4 +1,5 @@
 //! Segments: their stored form, state changes and lookups. A segment is open until it is flushed or dropped.
+//! A segment's rows are its entities, whereas a `Rows` parameter is the coordinator's table storage.
 
 use quorate_format::v1;
 use quorate_state::{DECODES, FixedKey, Rows, Table, TableTag, stored_row};
@@ -9,7 +10,7 @@ use quorate_types::limits::{
 };
 
 use super::binlog::{Binlog, BinlogKind};
-use super::command::SavedSegment;
+use super::command::SegmentReport;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::segment_state::SegmentState;
@@ -42,17 +43,15 @@ pub(crate) const SEGMENTS: Table<(CollectionId, SegmentId), Segment> = Table::ne
 pub struct Segment {
     pub collection: CollectionId,
     pub id: SegmentId,
-    /// The partition of all its rows.
     pub partition: PartitionId,
     /// The index of its shard in the collection, from 0.
     pub shard: u32,
-    /// The lifecycle state.
     pub state: SegmentState,
     /// The number of rows that have been written to files.
     pub rows: u64,
-    /// The size of those rows.
+    /// The size of those rows in bytes.
     pub bytes: u64,
-    /// Rises whenever binlogs are added.
+    /// Incremented whenever binlogs are added, so that a concurrent compaction detects them.
     pub version: u32,
     pub created_at: LogTime,
     /// The log time at which it entered its state.
@@ -102,8 +101,11 @@ impl Segment {
 
     /// The number of deleted rows that are still in its files.
     pub fn deleted_rows(&self) -> u64 {
-        let deletes = self.binlogs.iter().filter(|log| log.kind == BinlogKind::Delete);
-        deletes.fold(0, |sum, log| sum.saturating_add(log.rows))
+        let deletes = self
+            .binlogs
+            .iter()
+            .filter(|binlog| binlog.kind == BinlogKind::Delete);
+        deletes.fold(0, |sum, binlog| sum.saturating_add(binlog.rows))
     }
 
     /// Whether the segment is due to be sealed, because it is old, or is idle and large enough.
@@ -113,13 +115,12 @@ impl Segment {
         self.state == SegmentState::Growing && (is_old || (is_idle && self.bytes >= SEGMENT_IDLE_BYTES_MIN))
     }
 
-    /// Whether the segment has reached its limit of rows or bytes.
     pub(crate) fn is_full(&self) -> bool {
         self.rows_assigned >= self.rows_max || self.bytes >= SEGMENT_BYTES_MAX
     }
 
-    /// Enters a state. The caller has checked the transition.
-    pub(crate) fn enter(&mut self, next: SegmentState, now: LogTime) {
+    /// Sets the state. The caller has checked the transition.
+    pub(crate) fn set_state(&mut self, next: SegmentState, now: LogTime) {
         (self.state, self.since) = (next, now);
         if !next.is_open() {
             (self.rows_max, self.rows_assigned, self.assigned_until) = (0, 0, LogTime(0));
@@ -127,24 +128,24 @@ impl Segment {
     }
 
     /// Adds binlogs, which must be new to the segment.
-    pub(crate) fn add_binlogs(&mut self, logs: &[Binlog]) {
-        for log in logs {
-            if log.kind == BinlogKind::Insert {
-                self.rows = self.rows.saturating_add(log.rows);
-                self.bytes = self.bytes.saturating_add(log.bytes());
+    pub(crate) fn add_binlogs(&mut self, binlogs: &[Binlog]) {
+        for binlog in binlogs {
+            if binlog.kind == BinlogKind::Insert {
+                self.rows = self.rows.saturating_add(binlog.rows);
+                self.bytes = self.bytes.saturating_add(binlog.bytes());
             }
-            self.binlogs.push(log.clone());
+            self.binlogs.push(binlog.clone());
         }
     }
 
     /// Applies a data node's report. Idempotent.
-    pub(crate) fn save(&mut self, saved: &SavedSegment, now: LogTime) -> Result<(), Rejection> {
-        let is_new = |log: &&Binlog| self.binlogs.iter().all(|known| known.id != log.id);
-        let new: Vec<_> = saved.binlogs.iter().filter(is_new).cloned().collect();
-        let has_rows = new.iter().any(|log| log.kind == BinlogKind::Insert);
+    pub(crate) fn save(&mut self, report: &SegmentReport, now: LogTime) -> Result<(), Rejection> {
+        let is_new = |binlog: &&Binlog| self.binlogs.iter().all(|known| known.id != binlog.id);
+        let new: Vec<_> = report.binlogs.iter().filter(is_new).cloned().collect();
+        let has_rows = new.iter().any(|binlog| binlog.kind == BinlogKind::Insert);
         // A worker that resumed from an earlier position is reporting rows that the segment already has.
-        if has_rows && (saved.checkpoint <= self.checkpoint || !self.state.is_open()) {
-            return Err(Rejection::SegmentBehind {
+        if has_rows && (report.checkpoint <= self.checkpoint || !self.state.is_open()) {
+            return Err(Rejection::SegmentCheckpointStale {
                 segment: self.id,
                 checkpoint: self.checkpoint,
             });
@@ -156,8 +157,8 @@ impl Segment {
             self.version = self.version.wrapping_add(1);
             self.add_binlogs(&new);
         }
-        self.checkpoint = self.checkpoint.max(saved.checkpoint);
-        match saved.state {
+        self.checkpoint = self.checkpoint.max(report.checkpoint);
+        match report.state {
             Some(next) if next > self.state => self.advance(next, now),
             _ => Ok(()),
         }
@@ -174,12 +175,12 @@ impl Segment {
             });
         }
         if next != SegmentState::Sealed && now < self.assigned_until {
-            return Err(Rejection::SegmentAssigned {
+            return Err(Rejection::SegmentHasAllocations {
                 segment: self.id,
                 until: self.assigned_until,
             });
         }
-        self.enter(next, now);
+        self.set_state(next, now);
         Ok(())
     }
 }
@@ -222,13 +223,13 @@ pub(crate) fn flushed_summaries<R: Rows>(
     after: SegmentId,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
     let after = SEGMENTS.key((collection, after));
-    let heads = rows
+    let summaries = rows
         .scan(SEGMENTS.prefix(collection), Some(&after))
         .map(|(key, value)| {
             let (ids, _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect(DECODES);
             decode_summary(ids, value).expect(DECODES)
         });
-    heads.filter(|segment| segment.state == SegmentState::Flushed)
+    summaries.filter(|segment| segment.state == SegmentState::Flushed)
 }
 
 #[cfg(test)]
@@ -258,19 +259,19 @@ mod tests {
 
     #[test]
     fn segment_is_due_when_old_or_idle() {
-        let (day, minutes) = (SEGMENT_AGE_MS_MAX, SEGMENT_IDLE_MS_MAX);
+        let (age_max, idle_max) = (SEGMENT_AGE_MS_MAX, SEGMENT_IDLE_MS_MAX);
         let cases = [
             ("new", 0, 0, 0, false),
-            ("old", 0, day, day, true),
+            ("old", 0, age_max, age_max, true),
             (
                 "idle and large enough",
                 SEGMENT_IDLE_BYTES_MIN,
                 7,
-                7 + minutes,
+                7 + idle_max,
                 true,
             ),
-            ("idle but too small", 5, 7, 7 + minutes, false),
-            ("not idle yet", SEGMENT_IDLE_BYTES_MIN, 7, 6 + minutes, false),
+            ("idle but too small", 5, 7, 7 + idle_max, false),
+            ("not idle yet", SEGMENT_IDLE_BYTES_MIN, 7, 6 + idle_max, false),
         ];
         for (name, bytes, assigned_until, now, want) in cases {
             let mut segment = Segment::new(CollectionId(1), PartitionId(2), 0, SegmentId(3), LogTime(0));

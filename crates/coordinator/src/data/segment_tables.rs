@@ -16,10 +16,8 @@ use crate::txn::Txn;
 
 /// The open segments: growing, sealed or flushing. Some of their data may exist only in their channel.
 pub(crate) const OPEN: Table<(CollectionId, SegmentId), ()> = Table::new(TableTag::OpenSegment);
-/// The growing segment of each partition and shard.
 pub(crate) const GROWING: Table<(CollectionId, (PartitionId, u32)), SegmentId> =
     Table::new(TableTag::GrowingSegment);
-/// The size of each partition.
 pub(crate) const SIZES: Table<(CollectionId, PartitionId), DataSize> = Table::new(TableTag::PartitionSize);
 /// The dropped segments, ordered by the log time at which they were dropped.
 pub(crate) const DROPPED: Table<(u64, (CollectionId, SegmentId)), ()> = Table::new(TableTag::DroppedSegment);
@@ -29,9 +27,9 @@ pub(crate) const DROPPED: Table<(u64, (CollectionId, SegmentId)), ()> = Table::n
 pub struct DataSize {
     /// The number of segments.
     pub segments: u64,
-    /// The number of rows. Deleted rows count until they are compacted.
+    /// The number of entities. Deleted entities count until they are compacted.
     pub rows: u64,
-    /// The size of the rows.
+    /// The size of the entities in bytes.
     pub bytes: u64,
 }
 
@@ -82,32 +80,27 @@ impl Value<(CollectionId, (PartitionId, u32))> for SegmentId {
     }
 }
 
-/// The segment's key in [`OPEN`], if it is open.
 pub(crate) fn open_key(segment: &Segment) -> Option<(CollectionId, SegmentId)> {
     let is_open = segment.state.is_open();
     is_open.then_some((segment.collection, segment.id))
 }
 
-/// The segment's key in [`GROWING`], if it is growing.
 pub(crate) fn growing_key(segment: &Segment) -> Option<(CollectionId, (PartitionId, u32))> {
     let is_growing = segment.state == SegmentState::Growing;
     is_growing.then_some((segment.collection, (segment.partition, segment.shard)))
 }
 
-/// The segment's key in [`DROPPED`], if it is dropped.
 pub(crate) fn dropped_key(segment: &Segment) -> Option<(u64, (CollectionId, SegmentId))> {
     let is_dropped = segment.state == SegmentState::Dropped;
     is_dropped.then_some((segment.since.0, (segment.collection, segment.id)))
 }
 
-/// Writes a segment, and updates the lookup tables.
 pub(crate) fn put(txn: &mut Txn<'_>, segment: &Segment) {
     let before = segment::get(txn, segment.collection, segment.id);
     update_lookup_tables(txn, before.as_ref(), Some(segment));
     SEGMENTS.put(txn, (segment.collection, segment.id), segment);
 }
 
-/// Deletes a segment, and removes it from the lookup tables.
 pub(crate) fn purge(txn: &mut Txn<'_>, segment: &Segment) {
     update_lookup_tables(txn, Some(segment), None);
     SEGMENTS.delete(txn, (segment.collection, segment.id));
@@ -163,7 +156,6 @@ fn move_index_row<K: FixedKey + PartialEq, V: Value<K>>(
     }
 }
 
-/// The growing segment of a partition and shard.
 pub(crate) fn growing(
     rows: &impl Rows,
     collection: CollectionId,
@@ -194,7 +186,6 @@ pub(crate) fn unflushed<R: Rows>(
     found.map(move |(key, _)| segment::get(rows, collection, id_in_open_key(&key)).expect(INDEXED_ROW_EXISTS))
 }
 
-/// The ids of the open segments of one collection, or of all collections.
 pub(crate) fn unflushed_ids<R: Rows>(
     rows: &R,
     collection: Option<CollectionId>,
@@ -223,8 +214,7 @@ pub(crate) fn dropped_until<R: Rows>(
 
 const INDEXED_ROW_EXISTS: &str = "the index refers to an existing segment";
 
-/// Segments dropped at or before the returned time can be purged at `now`. `None` if no segment can be that
-/// old.
+/// Segments dropped at or before the returned time can be purged at `now`. `None` if none can be that old.
 pub(crate) fn purge_cutoff(now: LogTime) -> Option<LogTime> {
     now.0.checked_sub(DROPPED_SEGMENT_MS).map(LogTime)
 }

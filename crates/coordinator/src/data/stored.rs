@@ -1,5 +1,5 @@
-//! The stored form of the commands on segments and channels, and of their results. In the stored format,
-//! "forget" means purge.
+//! Maps the commands on segments and channels, and their results, to the protobuf messages that are stored.
+//! The stored names, on the right of `<=>`, are older: "forget" means purge, and "move" updates checkpoints.
 
 use quorate_format::v1;
 use quorate_format::v1::data_command::Command as StoredCommand;
@@ -8,8 +8,8 @@ use quorate_state::stored::Stored;
 use quorate_state::{stored_enum, stored_struct, stored_with};
 
 use super::command::{
-    AssignedRows, CompactedSegment, CompleteCompaction, DataCommand, DataReply, MovedCheckpoint,
-    SaveBinlogPaths, SavedSegment, WantedRows,
+    AssignedRows, CheckpointUpdate, CompactedSegment, CompleteCompaction, DataCommand, DataReply, RowRequest,
+    SaveBinlogPaths, SegmentReport,
 };
 use crate::object_id::{CollectionId, SegmentId};
 
@@ -45,7 +45,7 @@ stored_enum! {
         Flushing { until } <=> Flushing(until);
         Sealed { count } <=> Sealed(count);
         Saved { gone } <=> Saved(v1::SavedBinlogs { gone });
-        Moved { stale } <=> Moved(v1::MovedCheckpoints { stale });
+        CheckpointsUpdated { not_assigned } <=> Moved(v1::MovedCheckpoints { stale: not_assigned });
         Compacted <=> Compacted;
         Dropped { count } <=> Dropped(count);
         Purged { count } <=> Forgotten(count);
@@ -53,11 +53,11 @@ stored_enum! {
 }
 
 stored_struct! {
-    WantedRows <=> v1::WantedRows { shard, rows; collection_id: collection, partition_id: partition }
+    RowRequest <=> v1::WantedRows { shard, rows; collection_id: collection, partition_id: partition }
     AssignedRows <=> v1::AssignedRows { wanted, rows; segment_id: segment }
     SaveBinlogPaths <=> v1::SaveBinlogs { epoch, shard, segments; session_id: session, collection_id: collection }
-    SavedSegment <=> v1::SavedSegment { checkpoint, state, binlogs; segment_id: segment }
-    MovedCheckpoint <=> v1::MovedCheckpoint { shard, timestamp, message_id; collection_id: collection }
+    SegmentReport <=> v1::SavedSegment { checkpoint, state, binlogs; segment_id: segment }
+    CheckpointUpdate <=> v1::MovedCheckpoint { shard, timestamp, message_id; collection_id: collection }
     CompactedSegment <=> v1::CompactionOutput { binlogs; segment_id: id }
 }
 

@@ -103,7 +103,6 @@ fn detach(txn: &mut Txn<'_>, alias: &Alias) {
     collection::put(txn, &collection);
 }
 
-/// Stores a collection's new name in its aliases.
 pub(crate) fn update_collection_name(txn: &mut Txn<'_>, collection: &Collection) {
     for name in &collection.aliases {
         ALIASES.put(txn, (collection.database_id, name), &alias_of(collection, name));
@@ -115,7 +114,7 @@ mod tests {
     use quorate_state::PageRequest;
 
     use crate::command::{AlterAlias, CoordinatorCommand as Command, DropAlias};
-    use crate::fixture::{Log, check, create, create_alias, create_database, format_outcome};
+    use crate::fixture::{TestState, check, create, create_alias, create_database, format_outcome};
 
     fn alter(alias: &str, collection: &str) -> Command {
         Command::AlterAlias(AlterAlias {
@@ -137,7 +136,7 @@ mod tests {
         let setup = || vec![create("books"), create("films"), create_alias("a", "books")];
         check(vec![
             (
-                "new",
+                "a new alias",
                 vec![create("books")],
                 create_alias("a", "books"),
                 "AliasCreated",
@@ -149,19 +148,19 @@ mod tests {
                 "AliasCreated",
             ),
             (
-                "alias of another collection",
+                "the alias already points at another collection",
                 setup(),
                 create_alias("a", "films"),
                 "the alias \"a\" in database \"default\" points at collection \"books\"; alter it to move it",
             ),
             (
-                "a collection's name",
+                "the alias has the name of another collection",
                 setup(),
                 create_alias("films", "books"),
                 "a collection in database \"default\" is already named \"films\"; choose another alias",
             ),
             (
-                "its own collection's name",
+                "the alias has the name of its target",
                 setup(),
                 create_alias("books", "books"),
                 "a collection in database \"default\" is already named \"books\"; choose another alias",
@@ -184,7 +183,7 @@ mod tests {
                 create_alias("a-b", "books"),
                 "the alias name \"a-b\" may contain only letters, digits and underscores",
             ),
-            ("moved", setup(), alter("a", "films"), "AliasAltered"),
+            ("moving an alias", setup(), alter("a", "films"), "AliasAltered"),
             (
                 "moved to same target",
                 setup(),
@@ -204,7 +203,7 @@ mod tests {
                 "there is no collection \"maps\" in database \"default\"",
             ),
             (
-                "dropped",
+                "dropping an alias",
                 setup(),
                 drop("", "a"),
                 "AliasDropped { existed: true }",
@@ -232,29 +231,29 @@ mod tests {
 
     #[test]
     fn collection_lists_its_aliases() {
-        let mut log = Log::new();
+        let mut state = TestState::new();
         for command in [
             create("books"),
             create("films"),
             create_alias("z", "books"),
             create_alias("a", "books"),
         ] {
-            assert!(log.apply(&command).is_ok());
+            assert!(state.apply(&command).is_ok());
         }
-        let aliases = |log: &Log, name: &str| {
-            let image = log.image();
+        let aliases = |state: &TestState, name: &str| {
+            let image = state.image();
             image
                 .describe_collection("", name)
                 .expect("the object exists")
                 .aliases
         };
-        assert_eq!(aliases(&log, "a"), ["a", "z"]);
-        assert!(log.apply(&alter("z", "films")).is_ok());
+        assert_eq!(aliases(&state, "a"), ["a", "z"]);
+        assert!(state.apply(&alter("z", "films")).is_ok());
         assert_eq!(
-            (aliases(&log, "books"), aliases(&log, "z")),
+            (aliases(&state, "books"), aliases(&state, "z")),
             (vec!["a".into()], vec!["z".into()])
         );
-        let image = log.image();
+        let image = state.image();
         let alias = image.describe_alias("", "z").expect("the object exists");
         assert_eq!(alias.collection_name, "films");
         let page = image
@@ -265,14 +264,14 @@ mod tests {
 
     #[test]
     fn collection_has_at_most_256_aliases() {
-        let mut log = Log::new();
-        assert!(log.apply(&create("books")).is_ok() && log.apply(&create("films")).is_ok());
+        let mut state = TestState::new();
+        assert!(state.apply(&create("books")).is_ok() && state.apply(&create("films")).is_ok());
         for number in 0..256 {
-            assert!(log.apply(&create_alias(&format!("a{number}"), "books")).is_ok());
+            assert!(state.apply(&create_alias(&format!("a{number}"), "books")).is_ok());
         }
         let limit = "collection \"books\" has 256 aliases, which is the limit; drop one first";
-        assert_eq!(format_outcome(log.apply(&create_alias("b", "books"))), limit);
-        assert!(log.apply(&create_alias("b", "films")).is_ok());
-        assert_eq!(format_outcome(log.apply(&alter("b", "books"))), limit);
+        assert_eq!(format_outcome(state.apply(&create_alias("b", "books"))), limit);
+        assert!(state.apply(&create_alias("b", "films")).is_ok());
+        assert_eq!(format_outcome(state.apply(&alter("b", "books"))), limit);
     }
 }

@@ -1,6 +1,6 @@
 //! Assigns work items to workers, and reclaims them from workers whose session has ended.
 //!
-//! A move is rejected on its own if the state has changed since it was planned: the item has another holder,
+//! Each move is checked separately, and rejected if it is out of date: the item now has another holder,
 //! or the worker has left or is draining. A worker never serves two replicas of a collection, because its
 //! failure would affect both.
 
@@ -16,7 +16,6 @@ use crate::work::item::Work;
 use crate::work::row::{ASSIGNMENTS, WORK_ITEMS};
 use crate::work::served::replica_at;
 
-/// Applies the moves that are still valid.
 pub(crate) fn assign(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
     let (mut done, mut rejected) = (0, 0);
     for planned in moves {
@@ -40,7 +39,7 @@ pub(crate) fn move_manually(txn: &mut Txn<'_>, planned: &WorkMove) -> WorkReply 
 fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, stays_until: LogTime) -> Option<()> {
     let &WorkMove { work, from, to } = planned;
     let before = WORK_ITEMS.get(txn, work)?;
-    work::worker::get(txn, to).filter(|worker| worker.takes(work.kind()))?;
+    work::worker::get(txn, to).filter(|worker| worker.accepts(work.kind()))?;
     if serves_another_replica(txn, to, work) {
         return None;
     }
@@ -50,7 +49,6 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, stays_until: LogTime) -> Op
     Some(())
 }
 
-/// Whether a worker has assignments of another replica of the same collection.
 fn serves_another_replica(txn: &Txn<'_>, to: WorkerId, work: Work) -> bool {
     let replica = match work {
         Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica.0,
@@ -76,8 +74,9 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
         let before = WORK_ITEMS
             .get(txn, work)
             .expect("an assignment refers to an existing work item");
-        if had_begun && work.kind().ends() {
-            // Fail an interrupted task (`ends`): it may have killed this worker, and could kill others.
+        let runs_to_completion = work.kind().is_task();
+        if had_begun && runs_to_completion {
+            // An interrupted index build counts as failed: it may have crashed this worker, and may again.
             report::fail(txn, id, work, &before, "its worker was gone before it was done");
             continue;
         }

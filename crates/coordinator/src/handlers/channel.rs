@@ -1,4 +1,4 @@
-//! Creates and retires the work items through which data nodes are assigned a collection's channels.
+//! Creates and retires one work item for each channel of a collection; the planner assigns it to a data node.
 
 use quorate_state::feature;
 
@@ -43,7 +43,6 @@ pub(crate) fn close_channels(txn: &mut Txn<'_>, collection: &Collection) {
     drop_segments::begin(txn, collection.id, None);
 }
 
-/// Starts dropping the segments of a dropped partition.
 pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: CollectionId, partition: PartitionId) {
     drop_segments::begin(txn, collection, Some(partition));
 }

@@ -62,10 +62,10 @@ impl Collection {
             && self.consistency_level == command.consistency_level
             && self.shards.len() == sizes.shards as usize
             && (!self.schema.has_partition_key() || self.partitions == sizes.partitions)
-            && self.schema == command.schema.numbered()
+            && self.schema == command.schema.with_field_ids()
     }
 
-    fn conflict(&self, database: &str, why: AliasConflict) -> Rejection {
+    fn alias_conflict(&self, database: &str, why: AliasConflict) -> Rejection {
         alias_conflict(database, &self.name, why)
     }
 }
@@ -118,7 +118,7 @@ fn insert(
         database_id,
         name: command.name.clone(),
         description: command.description.clone(),
-        schema: command.schema.numbered(),
+        schema: command.schema.with_field_ids(),
         shards: channel::allocate(txn, id, sizes.shards),
         consistency_level: command.consistency_level,
         properties: command.properties.clone(),
@@ -147,7 +147,7 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, command: &DropCollection) -> Re
     };
     let collection = COLLECTIONS.get(txn, id).expect(INDEXED_ROW_EXISTS);
     if !collection.aliases.is_empty() {
-        return Err(collection.conflict(database, AliasConflict::HasAliases));
+        return Err(collection.alias_conflict(database, AliasConflict::HasAliases));
     }
     handlers::channel::close_channels(txn, &collection);
     load::drop_collection(txn, &collection);
@@ -196,7 +196,7 @@ pub(crate) fn rename(txn: &mut Txn<'_>, command: &RenameCollection) -> Result<Re
         });
     }
     if new_database_id != collection.database_id && !collection.aliases.is_empty() {
-        return Err(collection.conflict(database, AliasConflict::HasAliases));
+        return Err(collection.alias_conflict(database, AliasConflict::HasAliases));
     }
 
     BY_NAME.delete(txn, (collection.database_id, name));

@@ -24,10 +24,10 @@ use crate::txn::Txn;
 pub(crate) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Result<DataReply, Rejection> {
     check(command)?;
     check_exists(txn, command.collection)?;
-    if is_done(txn, command) {
+    if is_already_applied(txn, command) {
         return Ok(DataReply::Compacted);
     }
-    let inputs = inputs(txn, command)?;
+    let inputs = checked_inputs(txn, command)?;
     let outputs = command
         .outputs
         .iter()
@@ -45,7 +45,7 @@ pub(crate) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Resul
 
     for input in &inputs {
         let mut dropped = input.clone();
-        dropped.enter(SegmentState::Dropped, txn.log_time);
+        dropped.set_state(SegmentState::Dropped, txn.log_time);
         data::segment_tables::put(txn, &dropped);
     }
     for output in &outputs {
@@ -82,7 +82,7 @@ fn input_ids(command: &CompleteCompaction) -> Vec<SegmentId> {
 
 /// Whether this compaction has already been applied. A compaction without outputs leaves no trace, so its
 /// retry is rejected because the inputs have changed.
-fn is_done(txn: &Txn<'_>, command: &CompleteCompaction) -> bool {
+fn is_already_applied(txn: &Txn<'_>, command: &CompleteCompaction) -> bool {
     let from = input_ids(command);
     let exists = |output: &CompactedSegment| {
         let known = segment::get(txn, command.collection, output.id);
@@ -92,7 +92,7 @@ fn is_done(txn: &Txn<'_>, command: &CompleteCompaction) -> bool {
 }
 
 /// Returns the inputs, if they are unchanged since they were read and are all in one partition and shard.
-fn inputs(txn: &Txn<'_>, command: &CompleteCompaction) -> Result<Vec<Segment>, Rejection> {
+fn checked_inputs(txn: &Txn<'_>, command: &CompleteCompaction) -> Result<Vec<Segment>, Rejection> {
     let mut inputs: Vec<Segment> = Vec::with_capacity(command.inputs.len());
     for &(id, version) in &command.inputs {
         let input = segment::find(txn, command.collection, id)?;
@@ -130,7 +130,7 @@ fn build_output(
     segment.add_binlogs(&output.binlogs);
     segment.state = SegmentState::Flushed;
     segment.compacted_from = input_ids(command);
-    // Deletes after the lowest checkpoint may be missing from one of the inputs.
+    // Use the inputs' lowest checkpoint, because an input may lack the deletes that came after its own.
     segment.checkpoint = inputs.iter().map(|input| input.checkpoint).min().unwrap_or(0);
     Ok(segment)
 }

@@ -80,7 +80,7 @@ mod tests {
     use quorate_state::PageRequest;
 
     use crate::command::{AlterDatabase, CoordinatorCommand as Command, DropDatabase};
-    use crate::fixture::{Log, check, create, create_database, create_with, format_outcome};
+    use crate::fixture::{TestState, check, create, create_database, create_with, format_outcome};
 
     fn drop(name: &str) -> Command {
         Command::DropDatabase(DropDatabase { name: name.into() })
@@ -176,31 +176,31 @@ mod tests {
 
     #[test]
     fn cluster_has_at_most_64_databases() {
-        let mut log = Log::new();
+        let mut state = TestState::new();
         for number in 1..64 {
-            assert!(log.apply(&create_database(&format!("db{number}"))).is_ok());
+            assert!(state.apply(&create_database(&format!("db{number}"))).is_ok());
         }
-        let outcome = log.apply(&create_database("one_more"));
+        let outcome = state.apply(&create_database("one_more"));
         assert_eq!(
             format_outcome(outcome),
             "there are 64 databases, which is the limit; drop one first"
         );
-        assert!(log.apply(&drop("db7")).is_ok());
-        assert!(log.apply(&create_database("one_more")).is_ok());
+        assert!(state.apply(&drop("db7")).is_ok());
+        assert!(state.apply(&create_database("one_more")).is_ok());
     }
 
     #[test]
     fn properties_are_merged_and_an_unchanged_database_makes_no_revision() {
-        let mut log = Log::new();
-        assert!(log.apply(&alter("", &[("a", "1"), ("b", "2")], &[])).is_ok());
-        assert!(log.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
-        let image = log.image();
+        let mut state = TestState::new();
+        assert!(state.apply(&alter("", &[("a", "1"), ("b", "2")], &[])).is_ok());
+        assert!(state.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
+        let image = state.image();
         let database = image.describe_database("").expect("the object exists");
         assert_eq!(database.properties, [("b".to_owned(), "3".to_owned())].into());
-        assert!(log.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
-        assert_eq!(log.image().revision(), image.revision());
+        assert!(state.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
+        assert_eq!(state.image().revision(), image.revision());
         let page = image.list_databases(&PageRequest::default()).expect("a page");
         assert_eq!(page.items, [database]);
-        assert!(log.apply(&create("books")).is_ok());
+        assert!(state.apply(&create("books")).is_ok());
     }
 }

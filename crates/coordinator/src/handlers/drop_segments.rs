@@ -1,8 +1,8 @@
 //! Drops segments, and later purges their metadata.
 //!
 //! Dropping a segment marks it, and ends its loading and indexing. Its metadata stays for a while, because
-//! whatever deletes the files needs to list them; Quorate does not delete files. The segments of a dropped
-//! collection or partition are dropped by a background job.
+//! an external garbage collector needs it to find the files; Quorate does not delete files. The segments of
+//! a dropped collection or partition are dropped by a background job.
 
 use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
@@ -26,7 +26,7 @@ const SCANNED_MAX: usize = 16;
 /// Drops a segment that is not dropped yet, and notifies loading and indexing.
 pub(crate) fn drop_one(txn: &mut Txn<'_>, segment: &Segment) {
     let mut dropped = segment.clone();
-    dropped.enter(SegmentState::Dropped, txn.log_time);
+    dropped.set_state(SegmentState::Dropped, txn.log_time);
     data::segment_tables::put(txn, &dropped);
     if segment.state.is_open() {
         flush::notify_data_node(txn, segment);
@@ -91,7 +91,6 @@ pub(crate) fn drop_next(
     last
 }
 
-/// Purges a batch of dropped segments whose retention time has passed.
 pub(crate) fn purge(txn: &mut Txn<'_>) -> DataReply {
     let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |until| {
         data::segment_tables::dropped_until(txn, until)

@@ -3,7 +3,7 @@
 use quorate_state::truncated;
 
 use crate::catalog::{collection, name, properties};
-use crate::index::build::{self};
+use crate::index::build;
 use crate::index::command::{AlterIndex, CreateIndex, DropIndex, IndexReply};
 use crate::index::definition::{self, FieldIndex, INDEXES};
 use crate::index::rules::{self, MetricType};
@@ -97,7 +97,6 @@ pub(crate) fn drop_index(txn: &mut Txn<'_>, command: &DropIndex) -> Result<Index
     })
 }
 
-/// Drops the indexes of a dropped collection.
 pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     let indexes = definition::of_collection(txn, collection);
     for index in &indexes {

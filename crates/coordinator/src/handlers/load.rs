@@ -1,4 +1,5 @@
 //! Loads and releases collections, and transfers their replicas between resource groups.
+//! A `Load` records which partitions of a collection are loaded on query nodes, and in which replicas.
 
 use std::iter::repeat_n;
 
@@ -29,7 +30,7 @@ fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<I
     shards.map(move |shard| channel_work(id, replica, shard))
 }
 
-fn partitions(
+fn partition_ids(
     txn: &Txn<'_>,
     collection: &Collection,
     names: &[String],
@@ -40,7 +41,7 @@ fn partitions(
 
 pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryReply, Rejection> {
     let collection = collection::describe(txn, &command.database, &command.collection)?;
-    let named = partitions(txn, &collection, &command.partitions)?;
+    let named = partition_ids(txn, &collection, &command.partitions)?;
     let before = load::get(txn, collection.id);
     let replicas = before.as_ref().map_or(&[][..], |load| &load.replicas);
     let groups = wanted_groups(txn, command, replicas)?;
@@ -53,7 +54,7 @@ pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
     for partition in named {
         selected.set(partition, true);
     }
-    let is_same = before.as_ref().is_some_and(|load| load.partitions == selected);
+    let has_same_partitions = before.as_ref().is_some_and(|load| load.partitions == selected);
     let load = Load {
         collection: collection.id,
         partitions: selected,
@@ -61,7 +62,7 @@ pub(crate) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
         since: before.as_ref().map_or(txn.log_time, |load| load.since),
     };
     put(txn, &collection, before.as_ref(), &load);
-    if !is_same {
+    if !has_same_partitions {
         reconcile(txn, &load);
     }
     Ok(QueryReply::Loaded {
@@ -119,7 +120,7 @@ fn assign_groups(txn: &mut Txn<'_>, before: &[QueryReplica], mut groups: Vec<Str
 
 pub(crate) fn release(txn: &mut Txn<'_>, command: &ReleaseCollection) -> Result<QueryReply, Rejection> {
     let collection = collection::describe(txn, &command.database, &command.collection)?;
-    let named = partitions(txn, &collection, &command.partitions)?;
+    let named = partition_ids(txn, &collection, &command.partitions)?;
     let Some(mut load) = load::get(txn, collection.id) else {
         return Ok(QueryReply::Released { existed: false });
     };
@@ -187,7 +188,6 @@ fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after:
     LOADS.put(txn, collection.id, after);
 }
 
-/// Stops serving a replica.
 fn stop_replica(txn: &mut Txn<'_>, collection: &Collection, replica: QueryReplicaId) {
     for channel in channels(collection, replica) {
         work::retire(txn, channel);
@@ -214,8 +214,8 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, collection: &Collection) {
     LOADS.delete(txn, collection.id);
 }
 
-/// Removes a dropped partition from the load. `collection` must no longer count it. Its segments leave
-/// service as they are dropped.
+/// Removes a dropped partition from the load. `collection.partitions` must already be decremented. Query
+/// nodes release the partition's segments as a background job drops them.
 pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: &Collection, partition: PartitionId) {
     let Some(mut load) = load::get(txn, collection.id) else {
         return;
@@ -228,8 +228,8 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: &Collection, partiti
     }
 }
 
-/// Reconciles the first segment after `after` with what a replica should serve. Returns its id, or `None` at
-/// the end.
+/// A step of the `LoadReplicas` job: starts or stops serving the first segment after id `after` in a replica,
+/// as the load requires. Returns the segment's id, or `None` at the end.
 pub(crate) fn reconcile_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -239,7 +239,7 @@ pub(crate) fn reconcile_next(
     let replica = QueryReplicaId(replica);
     let load = load::get(txn, collection).filter(|load| load.replica(replica).is_some())?;
     let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
-    // Skip compaction inputs, which are dropped. They leave service when their replacements do.
+    // Skip dropped segments. A compaction input that is still served is released through its outputs.
     if segment.state == SegmentState::Flushed {
         if load.partitions.has(segment.partition) {
             serve(txn, replica, &segment);
@@ -250,7 +250,7 @@ pub(crate) fn reconcile_next(
     Some(segment.id.0)
 }
 
-/// Retires the first segment after `after` of a removed replica. Returns its id, or `None` at the end.
+/// Stops serving a removed replica's first segment after id `after`. Returns its id, or `None` at the end.
 pub(crate) fn release_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,

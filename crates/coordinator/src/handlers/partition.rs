@@ -10,7 +10,7 @@ use crate::catalog::partition::{BY_NAME, DEFAULT_PARTITION, PARTITIONS, Partitio
 use crate::command::{CreatePartition, DropPartition};
 use crate::object_id::{CollectionId, PartitionId};
 use crate::rejection::CoordinatorRejection as Rejection;
-use crate::rejection::catalog::{FixedPartition, NameKind};
+use crate::rejection::catalog::{NameKind, PartitionProtection};
 use crate::reply::CoordinatorReply as Reply;
 use crate::txn::Txn;
 
@@ -41,10 +41,10 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, command: &DropPartition) -> Resu
     let mut collection = collection::describe(txn, &command.database, &command.collection)?;
     reject_if_partition_key(&collection, name)?;
     if name == DEFAULT_PARTITION {
-        return Err(Rejection::PartitionFixed {
+        return Err(Rejection::PartitionProtected {
             collection: truncated(&collection.name),
             name: truncated(name),
-            why: FixedPartition::Default,
+            why: PartitionProtection::Default,
         });
     }
     let Some(id) = BY_NAME.get(txn, (collection.id, name)) else {
@@ -62,10 +62,10 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, command: &DropPartition) -> Resu
 
 fn reject_if_partition_key(collection: &Collection, name: &str) -> Result<(), Rejection> {
     if collection.schema.has_partition_key() {
-        return Err(Rejection::PartitionFixed {
+        return Err(Rejection::PartitionProtected {
             collection: truncated(&collection.name),
             name: truncated(name),
-            why: FixedPartition::PartitionKey,
+            why: PartitionProtection::PartitionKey,
         });
     }
     Ok(())
@@ -91,7 +91,6 @@ pub(crate) fn create_initial(txn: &mut Txn<'_>, collection: &Collection) {
     add_to_totals(txn, collection, collection.partitions.into());
 }
 
-/// Drops all partitions of a collection that is being dropped.
 pub(crate) fn drop_all(txn: &mut Txn<'_>, collection: &Collection) {
     let all: Vec<_> = PARTITIONS
         .scan(txn, PARTITIONS.prefix(collection.id), None)
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
     use crate::command::CoordinatorCommand as Command;
     use crate::fixture::{
-        Log, check, create, create_alias, create_partition, create_with, format_outcome, keyed_schema,
+        TestState, check, create, create_alias, create_partition, create_with, format_outcome, keyed_schema,
     };
 
     fn drop(collection: &str, name: &str) -> Command {
@@ -133,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_created_and_dropped_unless_default_or_keyed() {
+    fn partitions_are_created_and_dropped_except_the_default_or_with_a_partition_key() {
         let books = || vec![create("books"), create_partition("books", "p")];
         let keyed = || vec![create_with("k", |create| create.schema = keyed_schema())];
         let by_key =
             "the partitions of a collection with a partition key cannot be created or dropped by hand";
         check(vec![
             (
-                "new",
+                "a new partition",
                 vec![create("books")],
                 create_partition("books", "p"),
                 "PartitionCreated { id: PartitionId(4) }",
@@ -152,7 +151,7 @@ mod tests {
                 "PartitionCreated { id: PartitionId(4) }",
             ),
             (
-                "by alias",
+                "create through an alias of the collection",
                 vec![create("books"), create_alias("b", "books")],
                 create_partition("b", "p"),
                 "PartitionCreated { id: PartitionId(4) }",
@@ -176,7 +175,7 @@ mod tests {
                 &format!("partition \"p\" of collection \"k\": {by_key}"),
             ),
             (
-                "dropped",
+                "drop an existing partition",
                 books(),
                 drop("books", "p"),
                 "PartitionDropped { existed: true }",
@@ -210,18 +209,22 @@ mod tests {
 
     #[test]
     fn collection_has_at_most_4096_partitions() {
-        let mut log = Log::new();
-        assert!(log.apply(&create("books")).is_ok());
+        let mut state = TestState::new();
+        assert!(state.apply(&create("books")).is_ok());
         for number in 1..PARTITIONS_PER_COLLECTION_MAX {
-            assert!(log.apply(&create_partition("books", &number.to_string())).is_ok());
+            assert!(
+                state
+                    .apply(&create_partition("books", &number.to_string()))
+                    .is_ok()
+            );
         }
-        let outcome = log.apply(&create_partition("books", "p"));
+        let outcome = state.apply(&create_partition("books", "p"));
         assert_eq!(
             format_outcome(outcome),
             "collection \"books\" has 4096 partitions, which is the limit; drop one first"
         );
-        assert!(log.apply(&drop("books", "7")).is_ok());
-        assert!(log.apply(&create_partition("books", "p")).is_ok());
-        log.audit();
+        assert!(state.apply(&drop("books", "7")).is_ok());
+        assert!(state.apply(&create_partition("books", "p")).is_ok());
+        state.audit();
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn report(
     epoch: Epoch,
     reports: &[WorkReport],
 ) -> Result<WorkReply, Rejection> {
-    let worker = session::require_live(txn, session, epoch)?.work_as;
+    let worker = session::require_live(txn, session, epoch)?.work_as; // Its worker id, if it has one.
     let is_applied = |report: &WorkReport| {
         worker
             .and_then(|worker| apply_report(txn, worker, epoch, report))
@@ -40,8 +40,8 @@ pub(crate) fn report(
     })
 }
 
-/// Applies one report. Returns `None` if it is stale. `kind().ends()` is true of tasks that run to
-/// completion, which are index builds: holding such a task is not yet a success.
+/// Applies one report. Returns `None` if it is stale. `Held` confirms that the worker serves the item, or,
+/// for a task that runs to completion (`kind().is_task()`: an index build), only that it has started.
 fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) -> Option<()> {
     let work = report.work;
     let mut assignment = ASSIGNMENTS.get(txn, (worker, work))?;
@@ -54,7 +54,7 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
             if !assignment.is_held(epoch) || assignment.release {
                 return Some(());
             }
-            if work.kind().ends() {
+            if work.kind().is_task() {
                 return Some(());
             }
             after.held(work.kind().is_exclusive(), worker);
@@ -64,7 +64,7 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
             fail(txn, worker, work, &before, why);
             return Some(());
         }
-        WorkStatus::Built(_) if !work.kind().ends() => return None,
+        WorkStatus::Built(_) if !work.kind().is_task() => return None,
         WorkStatus::Built(built) if !build::is_within_limits(built) => {
             let why = "the worker named too many files, or names that are too long";
             fail(txn, worker, work, &before, why);
@@ -89,7 +89,7 @@ pub(crate) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: Work, before: &Wor
     let why = &why[..why.floor_char_boundary(FAILURE_BYTES_MAX)];
     let mut after = before.clone();
     after.failed(worker, why, txn.log_time);
-    let should_abandon = work.kind().ends() && after.failures >= INDEX_FAILURES_MAX;
+    let should_abandon = work.kind().is_task() && after.failures >= INDEX_FAILURES_MAX;
     if should_abandon && build::abandon(txn, work, why).is_some() {
         work::update::finish(txn, work);
     } else {

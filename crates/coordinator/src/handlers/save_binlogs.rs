@@ -25,32 +25,32 @@ pub(crate) fn save(txn: &mut Txn<'_>, command: &SaveBinlogPaths) -> Result<DataR
         ref segments,
     } = command;
     check_count("segments", segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
-    for saved in segments {
-        binlog::check("segments.binlogs", &saved.binlogs)?;
+    for report in segments {
+        binlog::check("segments.binlogs", &report.binlogs)?;
     }
     let worker = reporting_worker(txn, session, epoch)?;
     check_exists(txn, collection)?;
     if !consumes(txn, worker, collection, shard) {
-        return Err(Rejection::ChannelNotHeld { collection, shard });
+        return Err(Rejection::ChannelNotAssigned { collection, shard });
     }
     let mut gone = Vec::new();
-    for saved in segments {
-        let known = segment::get(txn, collection, saved.segment)
+    for report in segments {
+        let known = segment::get(txn, collection, report.segment)
             .filter(|segment| segment.shard == shard && segment.state != SegmentState::Dropped);
         let Some(mut segment) = known else {
-            gone.push(saved.segment);
+            gone.push(report.segment);
             continue;
         };
         let before = segment.state;
-        segment.save(saved, txn.log_time)?;
+        segment.save(report, txn.log_time)?;
         data::segment_tables::put(txn, &segment);
-        let is_flushed = segment.state == SegmentState::Flushed && before != segment.state;
+        let became_flushed = segment.state == SegmentState::Flushed && before != segment.state;
         if segment.state == SegmentState::Growing && segment.is_full() {
             flush::seal(txn, segment);
-        } else if is_flushed && segment.rows == 0 {
+        } else if became_flushed && segment.rows == 0 {
             // An empty segment needs no loading or indexing.
             drop_segments::drop_one(txn, &segment);
-        } else if is_flushed {
+        } else if became_flushed {
             segment_event::publish(txn, SegmentEvent::Flushed(&segment));
         }
     }

@@ -46,7 +46,8 @@ fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Opens a session, which fences the worker's previous one.
+/// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id
+/// (`work_as`), and with it the assignments.
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check()?;
@@ -160,7 +161,7 @@ mod tests {
 
     use super::*;
     use crate::command::CoordinatorCommand as Command;
-    use crate::fixture::{Log, check, open_session, worker};
+    use crate::fixture::{TestState, check, open_session, worker};
 
     fn close(session: u64, epoch: u64) -> Command {
         Command::CloseSession(CloseSession {
@@ -210,22 +211,27 @@ mod tests {
                 "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: None }",
             ),
             (
-                "the same worker again",
+                "the same worker replaces its session",
                 opened(),
                 open_session("q1"),
                 "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: Some(LeaseId(2)) }",
             ),
-            ("closed", opened(), close(2, 1), "SessionClosed"),
-            ("old session is fenced", reopened(), close(2, 1), fenced),
-            ("new session closes", reopened(), close(3, 2), "SessionClosed"),
+            ("closing a live session", opened(), close(2, 1), "SessionClosed"),
+            ("closing a replaced session", reopened(), close(2, 1), fenced),
             (
-                "closed twice",
+                "closing the new session",
+                reopened(),
+                close(3, 2),
+                "SessionClosed",
+            ),
+            (
+                "closing a session twice",
                 vec![open_session("q1"), close(2, 1)],
                 close(2, 1),
                 fenced,
             ),
             (
-                "expired",
+                "closing an expired session",
                 vec![open_session("q1"), expire(&[2])],
                 close(2, 1),
                 fenced,
@@ -243,7 +249,7 @@ mod tests {
                 "there is no session 3 with epoch 1",
             ),
             (
-                "epoch 0",
+                "closing with epoch 0",
                 vec![open_session("q1"), close(2, 1)],
                 close(2, 0),
                 "there is no session 2 with epoch 0",
@@ -274,13 +280,13 @@ mod tests {
                 "the parameter worker.name is longer than 255 bytes",
             ),
             (
-                "a space",
+                "a space in the zone",
                 vec![],
                 open_with(|o| o.worker.zone = "zone a".into()),
                 "the parameter worker.zone may contain only visible ASCII characters, no spaces",
             ),
             (
-                "a control character",
+                "a control character in the resource group",
                 vec![],
                 open_with(|o| o.worker.resource_group = "a\n".into()),
                 "the parameter worker.resource_group may contain only visible ASCII characters, no spaces",
@@ -321,14 +327,14 @@ mod tests {
     }
 
     #[test]
-    fn readers_see_sessions_and_leases() {
-        let mut log = Log::new();
+    fn sessions_and_leases_can_be_listed() {
+        let mut state = TestState::new();
         for name in ["q2", "q1"] {
-            assert!(log.apply(&open_session(name)).is_ok());
+            assert!(state.apply(&open_session(name)).is_ok());
         }
         let proxy = open_with(|open| (open.worker.kind, open.ttl_ms) = (WorkerKind::Proxy, 5_000));
-        assert!(log.apply(&proxy).is_ok());
-        let image = log.image();
+        assert!(state.apply(&proxy).is_ok());
+        let image = state.image();
         let names = |kind| {
             let page = image
                 .list_sessions(kind, &PageRequest::default())

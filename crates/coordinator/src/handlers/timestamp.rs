@@ -1,4 +1,4 @@
-//! Reserves time ranges for allocating timestamps.
+//! Reserves time ranges, so that no two leaders allocate timestamps from the same range.
 
 use quorate_state::check_range;
 use quorate_types::Timestamp;
@@ -8,7 +8,7 @@ use crate::reply::CoordinatorReply as Reply;
 use crate::timestamp::{self, BOUND, Bound};
 use crate::txn::Txn;
 
-/// Reserves the time from the last bound up to `until_ms`.
+/// Reserves the time from the end of the last reservation (the bound) up to `until_ms`.
 pub(crate) fn reserve(txn: &mut Txn<'_>, until_ms: u64) -> Result<Reply, Rejection> {
     check_range("until_ms", until_ms, 0, Timestamp::PHYSICAL_MS_MAX)?;
     let from_ms = timestamp::bound_ms(txn);
@@ -27,14 +27,14 @@ mod tests {
     use quorate_state::feature;
 
     use crate::command::CoordinatorCommand as Command;
-    use crate::fixture::{Log, format_outcome};
+    use crate::fixture::{TestState, format_outcome};
 
     #[test]
     fn reservations_are_consecutive_and_never_overlap() {
-        let mut log = Log::at_level(feature::WORK);
+        let mut state = TestState::at_level(feature::WORK);
         let reserve = |until_ms| Command::ReserveTimestamps { until_ms };
 
-        assert_eq!(log.image().timestamp_bound_ms(), 0);
+        assert_eq!(state.image().timestamp_bound_ms(), 0);
         let cases = [
             (0, "TimestampsReserved { from_ms: 0, until_ms: 0 }", 0),
             (500, "TimestampsReserved { from_ms: 0, until_ms: 500 }", 500),
@@ -53,8 +53,8 @@ mod tests {
             ),
         ];
         for (until_ms, want, bound_ms) in cases {
-            assert_eq!(format_outcome(log.apply(&reserve(until_ms))), want);
-            assert_eq!(log.image().timestamp_bound_ms(), bound_ms);
+            assert_eq!(format_outcome(state.apply(&reserve(until_ms))), want);
+            assert_eq!(state.image().timestamp_bound_ms(), bound_ms);
         }
     }
 }

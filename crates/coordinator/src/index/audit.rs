@@ -30,8 +30,9 @@ pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
 
 /// Checks all index definitions, tasks and results. `collections` must be all collections, in id order.
 pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), Inconsistency> {
+    // The third element is the job's target, which for an index job is the index id.
     let jobs: BTreeSet<_> = job::all(rows)
-        .map(|job| (job.kind, job.collection, job.part))
+        .map(|job| (job.kind, job.collection, job.target_id))
         .collect();
     let has_job = |kind, collection, index: IndexId| jobs.contains(&(kind, collection, index.0));
     let (mut names, mut indexed_fields) = (BTreeSet::new(), BTreeSet::new());
@@ -63,10 +64,10 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
             expected.extend(to_build.map(|segment| (index.collection, segment.id, index.id)));
         }
     }
-    // Segments are looked up only while a background job is running, because this visits every result in the
-    // state.
-    let mut changing = BTreeSet::new();
-    let mut check_one = |collection: CollectionId, segment: SegmentId, index: IndexId| {
+    // A task or result that is not expected is valid, once, while a job builds or removes its index. Only
+    // then is its segment looked up, because a lookup for every result in the state would be slow.
+    let mut unexpected = BTreeSet::new();
+    let mut check_build = |collection: CollectionId, segment: SegmentId, index: IndexId| {
         let is_being_dropped = || {
             has_job(JobKind::RemoveIndex, collection, index)
                 || has_job(JobKind::RemoveIndex, collection, build::ALL)
@@ -79,7 +80,7 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
         };
         let key = (collection, segment, index);
         let is_valid =
-            expected.remove(&key) || (changing.insert(key) && (is_being_dropped() || is_being_built()));
+            expected.remove(&key) || (unexpected.insert(key) && (is_being_dropped() || is_being_built()));
         is_valid.then_some(()).ok_or(Inconsistency::Object {
             what: "an index of segment",
             id: segment.0,
@@ -87,7 +88,7 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
     };
     for (collection, row) in build::all(rows) {
         for result in row.results {
-            check_one(collection, row.segment, result.index)?;
+            check_build(collection, row.segment, result.index)?;
             let is_version_valid = has_job(JobKind::BuildIndex, collection, result.index)
                 || versions
                     .get(&(collection, result.index))
@@ -109,7 +110,7 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
             },
         ) = (work_state.retired, task)
         {
-            check_one(collection, segment, index)?;
+            check_build(collection, segment, index)?;
         }
     }
     match expected.first() {

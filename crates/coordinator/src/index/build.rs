@@ -25,10 +25,9 @@ const RESULTS: Table<(CollectionId, SegmentId), Results> = Table::new(TableTag::
 /// Selects all indexes of a collection.
 pub(crate) const ALL: IndexId = IndexId(0);
 
-/// The priority of segments that already existed when an index was created or altered.
+/// The build priority of segments that already existed when an index was created or altered.
 const BACKLOG_PRIORITY: u32 = 0;
-/// The priority of newly written segments. They go first because they are few, and are searched without an
-/// index until then.
+/// The build priority of new segments. They go first because they are few, and slow to search until indexed.
 const NEW_SEGMENT_PRIORITY: u32 = 1;
 
 /// The build results of one segment.
@@ -56,7 +55,7 @@ pub enum IndexOutcome {
     /// The index was built.
     Built(BuiltIndex),
     /// The build failed too often, and was abandoned.
-    GivenUp {
+    Abandoned {
         /// The worker's message for the last failure.
         why: String,
     },
@@ -74,7 +73,7 @@ stored_struct! {
 stored_enum! {
     IndexOutcome <=> StoredOutcome {
         Built(built) <=> Built(built);
-        GivenUp { why } <=> GivenUp(why);
+        Abandoned { why } <=> GivenUp(why);
     }
 }
 
@@ -105,8 +104,7 @@ pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
     }
 }
 
-/// Creates a build task for a segment, unless the index is built or has a task. An abandoned build is
-/// retried.
+/// Creates a build task for a segment, unless the index is built or has a task. Retries an abandoned build.
 fn schedule_build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, priority: u32) {
     if !needs_build(index, segment) {
         return;
@@ -150,8 +148,7 @@ pub(crate) fn build_next(
     Some(segment.id.0)
 }
 
-/// Whether a result is within the limits on its file names. A worker that reports thousands of files is
-/// faulty.
+/// Whether the number and length of a result's file names are within limits. If not, the worker is faulty.
 pub(crate) fn is_within_limits(built: &BuiltIndex) -> bool {
     let is_short = |file: &String| file.len() <= INDEX_FILE_BYTES_MAX;
     built.files.len() <= INDEX_FILES_MAX && built.files.iter().all(is_short)
@@ -167,7 +164,7 @@ pub(crate) fn record_built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) ->
 /// Records that a task was abandoned after too many failures. Returns `None` if it is not a task of an
 /// existing index and segment.
 pub(crate) fn abandon(txn: &mut Txn<'_>, task: Work, why: &str) -> Option<()> {
-    record(txn, task, IndexOutcome::GivenUp { why: why.to_owned() }).map(drop)
+    record(txn, task, IndexOutcome::Abandoned { why: why.to_owned() }).map(drop)
 }
 
 fn record(txn: &mut Txn<'_>, task: Work, outcome: IndexOutcome) -> Option<(CollectionId, SegmentId)> {
@@ -242,7 +239,6 @@ pub(crate) fn remove_next(
     Some(next)
 }
 
-/// The build results of a segment, in order of index id.
 pub(crate) fn results(rows: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
     RESULTS
         .get(rows, (collection, segment))
@@ -275,7 +271,6 @@ pub(crate) fn results_key(collection: CollectionId, segment: SegmentId) -> Vec<u
     RESULTS.key((collection, segment))
 }
 
-/// The key prefix of a collection's results.
 pub(crate) fn results_prefix(collection: CollectionId) -> Vec<u8> {
     RESULTS.prefix(collection)
 }

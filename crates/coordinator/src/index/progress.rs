@@ -1,7 +1,8 @@
 //! Reports the progress of index builds.
 //!
 //! Progress is computed from the current metadata, by scanning at most the segments of one collection. As in
-//! Milvus, the rows of a segment that needs no build count as indexed.
+//! Milvus, the rows of a segment that needs no build (a small one, or one with a flat index) count as
+//! indexed.
 
 use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule};
 
@@ -33,12 +34,10 @@ pub enum IndexState {
 
 /// The state of an index for one flushed segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct SegmentIndex {
-    /// The segment.
     pub segment: SegmentId,
-    /// The number of rows in the segment.
     pub rows: u64,
-    /// The build state.
     pub state: IndexState,
     /// The message of the last failure; empty if there was none.
     pub why: String,
@@ -116,7 +115,7 @@ fn segment_state(
     let result = results.iter().find(|result| result.index == index.id);
     let (state, failure, built) = match result.map(|result| &result.outcome) {
         Some(IndexOutcome::Built(built)) => (IndexState::Finished, String::new(), built.clone()),
-        Some(IndexOutcome::GivenUp { why }) => (IndexState::Failed, why.clone(), BuiltIndex::default()),
+        Some(IndexOutcome::Abandoned { why }) => (IndexState::Failed, why.clone(), BuiltIndex::default()),
         None => {
             let (state, failure) = task_state(metadata, index, segment);
             (state, failure, BuiltIndex::default())
@@ -150,7 +149,7 @@ fn task_state(metadata: &impl Rows, index: &FieldIndex, segment: &Segment) -> (I
 
 /// The flushed segments of a collection, each with its results. Merging two ordered scans is much faster than
 /// a lookup for each segment.
-fn flushed<R: Rows>(
+fn flushed_with_results<R: Rows>(
     metadata: &R,
     collection: CollectionId,
     after: SegmentId,
@@ -183,7 +182,7 @@ pub(crate) fn statistics(
     };
     let mut all: Vec<_> = indexes.into_iter().map(IndexProgress::new).collect();
     if let Some(id) = all.first().map(|first| first.index.collection) {
-        for (segment, results) in flushed(metadata, id, SegmentId(0)) {
+        for (segment, results) in flushed_with_results(metadata, id, SegmentId(0)) {
             for progress in &mut all {
                 progress.add(segment_state(metadata, &progress.index, &segment, &results));
             }
@@ -211,7 +210,7 @@ pub(crate) fn segments(
         (build::results_key(id, segment.id), state)
     };
     if wanted.is_empty() {
-        return page.collect(flushed(metadata, id, after).map(to_item));
+        return page.collect(flushed_with_results(metadata, id, after).map(to_item));
     }
     let mut wanted: Vec<_> = wanted.iter().filter(|segment| **segment > after).collect();
     wanted.sort_unstable();

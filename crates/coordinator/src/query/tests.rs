@@ -1,4 +1,5 @@
-//! Table tests of the commands on loads and resource groups. `scenarios` tests what is served over time.
+//! Table tests of the commands on loaded collections and resource groups. `check` runs cases of (label, setup
+//! commands, command under test, expected reply or error).
 
 mod harness;
 mod scenarios;
@@ -12,7 +13,7 @@ use super::group::DEFAULT_RESOURCE_GROUP;
 use crate::command::{CoordinatorCommand as Command, OpenSession};
 use crate::fixture::check_with_assignments as check;
 use crate::fixture::{
-    Log, create, create_alias, create_partition, drop_named, format_outcome, open_session, worker,
+    TestState, create, create_alias, create_partition, drop_named, format_outcome, open_session, worker,
 };
 use crate::handlers::dispatch::execute_query;
 
@@ -84,7 +85,7 @@ fn open_in(name: &str, group: &str) -> Command {
 fn collections_and_partitions_are_loaded_and_released() {
     let books = || vec![create("books"), create_partition("books", "p")];
     let loaded = |more: Vec<Command>| [books(), vec![load(0)], more].concat();
-    let many = |replicas: u32, groups: usize| {
+    let load_in_groups = |replicas: u32, groups: usize| {
         load_with(|load| {
             load.replicas = replicas;
             load.resource_groups = vec![String::new(); groups];
@@ -105,7 +106,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "Query(Loaded { replicas: 3 })",
         ),
         (
-            "fewer replicas",
+            "reloading with fewer replicas",
             [books(), vec![load(3)]].concat(),
             load(1),
             "Query(Loaded { replicas: 1 })",
@@ -113,7 +114,7 @@ fn collections_and_partitions_are_loaded_and_released() {
         (
             "one replica for each group",
             books(),
-            many(0, 2),
+            load_in_groups(0, 2),
             "Query(Loaded { replicas: 2 })",
         ),
         (
@@ -123,25 +124,25 @@ fn collections_and_partitions_are_loaded_and_released() {
             "the parameter replicas must be from 0 to 16",
         ),
         (
-            "too many groups",
+            "more groups than replicas",
             books(),
-            many(1, 2),
+            load_in_groups(1, 2),
             "the parameter resource_groups has more than 1 entries",
         ),
         (
             "more groups than the replica limit",
             books(),
-            many(0, 17),
+            load_in_groups(0, 17),
             "the parameter replicas must be from 0 to 16",
         ),
         (
-            "in a group that is not there",
+            "loading into a missing group",
             books(),
             load_with(|load| load.resource_groups = vec!["g".into()]),
             "there is no resource group \"g\"",
         ),
         (
-            "by alias",
+            "loading by alias",
             [books(), vec![create_alias("b", "books")]].concat(),
             load_with(|load| load.collection = "b".into()),
             "Query(Loaded { replicas: 1 })",
@@ -153,7 +154,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "there is no collection \"books\" in database \"default\"",
         ),
         (
-            "a partition",
+            "loading one partition",
             books(),
             load_partition("p"),
             "Query(Loaded { replicas: 1 })",
@@ -165,13 +166,13 @@ fn collections_and_partitions_are_loaded_and_released() {
             "there is no partition \"q\" in collection \"books\"",
         ),
         (
-            "released",
+            "releasing a loaded collection",
             loaded(vec![]),
             release(&[]),
             "Query(Released { existed: true })",
         ),
         (
-            "released twice",
+            "releasing a collection twice",
             loaded(vec![release(&[])]),
             release(&[]),
             "Query(Released { existed: false })",
@@ -212,7 +213,7 @@ fn collections_and_partitions_are_loaded_and_released() {
 #[test]
 fn resource_groups_are_created_and_dropped_when_empty() {
     let group = || vec![create_group("g")];
-    let with = |more: Vec<Command>| [group(), more].concat();
+    let group_and = |more: Vec<Command>| [group(), more].concat();
     let long = "g".repeat(256);
     let not_empty = "the resource group \"g\" still has nodes or replicas; transfer them first";
     let load_in_group = || load_with(|load| load.resource_groups = vec!["g".into()]);
@@ -236,7 +237,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             "resource group \"__default_resource_group\" already exists",
         ),
         (
-            "no name",
+            "an empty group name",
             vec![],
             create_group(""),
             "the resource group name \"\" is empty",
@@ -251,7 +252,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
             ),
         ),
         (
-            "dropped",
+            "dropping an empty group",
             group(),
             drop_group("g"),
             "Query(ResourceGroupDropped { existed: true })",
@@ -270,25 +271,25 @@ fn resource_groups_are_created_and_dropped_when_empty() {
         ),
         (
             "dropping a group that a node declares",
-            with(vec![open_in("q", "g")]),
+            group_and(vec![open_in("q", "g")]),
             drop_group("g"),
             not_empty,
         ),
         (
             "dropping a group with a transferred node",
-            with(vec![open_session("q"), transfer_node("q", "g")]),
+            group_and(vec![open_session("q"), transfer_node("q", "g")]),
             drop_group("g"),
             not_empty,
         ),
         (
             "dropping a group with a replica",
-            with(vec![create("books"), load_in_group()]),
+            group_and(vec![create("books"), load_in_group()]),
             drop_group("g"),
             not_empty,
         ),
         (
             "dropping a group after its replica left",
-            with(vec![
+            group_and(vec![
                 create("books"),
                 load_in_group(),
                 transfer_replicas("g", "", 1),
@@ -298,49 +299,49 @@ fn resource_groups_are_created_and_dropped_when_empty() {
         ),
         (
             "dropping a group after its collection was dropped",
-            with(vec![create("books"), load_in_group(), drop_named("books")]),
+            group_and(vec![create("books"), load_in_group(), drop_named("books")]),
             drop_group("g"),
             "Query(ResourceGroupDropped { existed: true })",
         ),
         (
-            "no such node",
+            "transferring an unknown node",
             group(),
             transfer_node("q", "g"),
             "there is no query node \"q\" with a live session",
         ),
         (
             "transferring a node to a missing group",
-            with(vec![open_session("q")]),
+            group_and(vec![open_session("q")]),
             transfer_node("q", "h"),
             "there is no resource group \"h\"",
         ),
         (
-            "more replicas than there are",
-            with(vec![create("books"), load(2)]),
+            "transferring more replicas than exist",
+            group_and(vec![create("books"), load(2)]),
             transfer_replicas("", "g", 3),
             "collection \"books\" has only 2 replicas in the resource group \"__default_resource_group\"; request at most that many",
         ),
         (
-            "no replicas",
-            with(vec![create("books"), load(2)]),
+            "transferring zero replicas",
+            group_and(vec![create("books"), load(2)]),
             transfer_replicas("", "g", 0),
             "the parameter replicas must be from 1 to 16",
         ),
         (
             "transferring replicas of an unloaded collection",
-            with(vec![create("books")]),
+            group_and(vec![create("books")]),
             transfer_replicas("", "g", 1),
             "the collection \"books\" is not loaded; load it first",
         ),
         (
-            "paused",
+            "pausing rebalancing",
             group(),
             pause(true),
             "Query(BalancePaused { paused: true })",
         ),
         (
-            "resumed",
-            with(vec![pause(true)]),
+            "resuming rebalancing",
+            group_and(vec![pause(true)]),
             pause(false),
             "Query(BalancePaused { paused: false })",
         ),
@@ -349,7 +350,7 @@ fn resource_groups_are_created_and_dropped_when_empty() {
 
 #[test]
 fn number_of_resource_groups_is_limited() {
-    let mut log = Log::at_level(FEATURE_LEVEL_MAX);
+    let mut log = TestState::at_level(FEATURE_LEVEL_MAX);
     log.change(|txn| {
         for number in 1..quorate_types::limits::RESOURCE_GROUPS_MAX {
             let name = format!("g{number}");

@@ -3,8 +3,7 @@
 //! Every change to what a worker should do produces an update for it, but its own confirmation of an
 //! assignment does not. A current or upcoming shard leader gets an update for each segment whose
 //! [`SegmentLocation`](crate::SegmentLocation) may have changed. So a leader that receives its shard's full
-//! view
-//! (the location of every segment) once, and then these updates, knows the view at every revision.
+//! view (the location of every segment) once, and then these updates, knows the view at every revision.
 
 use quorate_state::{Change, FixedKey, Row, TableTag};
 use quorate_types::Epoch;
@@ -24,7 +23,7 @@ pub enum WorkerUpdate {
     Worker,
     /// The worker must load, reload or release this item, or no longer has it.
     Work(Work),
-    /// In a shard that the worker leads, a segment may be searched elsewhere now.
+    /// In a shard that the worker leads, the location of this segment may have changed.
     Segment(Work, SegmentId),
     /// In a shard that the worker leads, a node that serves segments has restarted, perhaps at another
     /// address.
@@ -51,8 +50,8 @@ impl CoordinatorState {
                 if old.as_ref().map(desired) != new.as_ref().map(desired) {
                     updates.push((worker, WorkerUpdate::Work(work)));
                 }
-                // Only a first confirmation matters here. Losing an item also changes its holder, which is
-                // handled below.
+                // Only a worker's first confirmation changes a segment's location here. If the worker loses
+                // the item, the `TableTag::Work` arm sees the holder change.
                 let has_reported_held = |assignment: Assignment| assignment.held_epoch != Epoch(0);
                 if old.map(has_reported_held) == Some(false) && new.map(has_reported_held) == Some(true) {
                     self.notify_shard_leaders(work, updates);
@@ -86,8 +85,9 @@ impl CoordinatorState {
                     }
                 }
             }
+            // A handoff records where a new segment's rows are served until a node has loaded it.
             TableTag::Handoff => {
-                let (old, new) = decode_both(change, handoff::waits);
+                let (old, new) = decode_both(change, handoff::decode_awaits_swap);
                 if old != new {
                     let ((collection, (replica, segment)), _) =
                         <(CollectionId, (QueryReplicaId, SegmentId))>::read(&change.key[1..])?;
@@ -110,8 +110,7 @@ impl CoordinatorState {
                     <(u64, (CollectionId, SegmentId))>::read(&change.key[1..])?;
                 self.notify_in_all_replicas(collection, segment, updates);
             }
-            // Loading or releasing a partition changes the location of all its segments: resend the whole
-            // views.
+            // Loading or releasing a partition affects all its segments, so resend the full views.
             TableTag::Load => {
                 let (old, new) = decode_both(change, load::read);
                 let (old, new) = (old?, new?);
@@ -166,6 +165,7 @@ impl CoordinatorState {
 
     /// Notifies the leaders of the replicas that a restarted node serves.
     fn notify_of_restart(&self, node: WorkerId, updates: &mut Vec<(WorkerId, WorkerUpdate)>) {
+        // With these maximum ids, `after` sorts behind all segment assignments of its collection.
         let (replica, segment) = (QueryReplicaId(u64::MAX), SegmentId(u64::MAX));
         let mut after = Work::QuerySegment {
             collection: CollectionId(0),
@@ -205,14 +205,14 @@ mod tests {
 
     use super::*;
     use crate::command::{CoordinatorCommand as Command, OpenSession};
-    use crate::fixture::{Log, create, drop_named, worker};
+    use crate::fixture::{TestState, create, drop_named, worker};
     use crate::object_id::LeaseId;
     use crate::session::WorkerKind;
     use crate::work::command::{WorkCommand, WorkMove, WorkReport, WorkStatus};
 
     #[test]
     fn worker_is_notified_of_assignments_but_not_of_its_confirmations() {
-        let mut log = Log::at_level(feature::WORK);
+        let mut log = TestState::at_level(feature::WORK);
         let mut data_node = worker("d1");
         data_node.kind = WorkerKind::DataNode;
         let open = OpenSession {
@@ -248,13 +248,13 @@ mod tests {
                 Command::Work(WorkCommand::Assign { moves: vec![planned] }),
                 vec![work_update],
             ),
-            ("held", report(WorkStatus::Held { generation: 0 }), vec![]),
+            ("confirmed", report(WorkStatus::Held { generation: 0 }), vec![]),
             (
-                "drained",
+                "the worker starts draining",
                 Command::Work(WorkCommand::Drain { worker, draining }),
                 vec![(worker, WorkerUpdate::Worker)],
             ),
-            ("to be released", drop_named("c"), vec![work_update]),
+            ("collection dropped", drop_named("c"), vec![work_update]),
             ("released", report(WorkStatus::Released), vec![work_update]),
         ];
         for (name, command, want) in steps {

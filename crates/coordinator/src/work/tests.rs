@@ -1,4 +1,4 @@
-//! Tests of assignments, using the data channels that every collection has.
+//! Tests the assignment of data channels to workers. `Log` is a test state machine, read through `image()`.
 
 use quorate_state::feature;
 use quorate_types::Epoch;
@@ -7,7 +7,7 @@ use super::command::{WorkCommand, WorkMove, WorkReport, WorkStatus};
 use super::item::{Work, WorkKind};
 use super::job::{Job, JobKind};
 use crate::command::{CoordinatorCommand as Command, OpenSession};
-use crate::fixture::{Log, Outcome, create, create_with, drop_named, worker};
+use crate::fixture::{Outcome, TestState, create, create_with, drop_named, worker};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::reply::CoordinatorReply as Reply;
 use crate::session::WorkerKind;
@@ -31,8 +31,8 @@ fn data_node(name: &str) -> Command {
 }
 
 /// Two data nodes, with sessions 2 and 3 in epochs 1 and 2, and a collection with two shards.
-fn two_nodes_and_a_collection() -> Log {
-    let mut log = Log::at_level(feature::WORK);
+fn two_nodes_and_a_collection() -> TestState {
+    let mut log = TestState::at_level(feature::WORK);
     let books = create_with("books", |create| create.shards = 2);
     for command in [data_node("a"), data_node("b"), books] {
         log.apply(&command).expect("accepted");
@@ -86,7 +86,7 @@ fn format_outcome(outcome: &Outcome) -> String {
 }
 
 /// Formats the first shard's channel as "HOLDER then NEXT", with worker ids, or `-` for no worker.
-fn channel_state(log: &Log) -> String {
+fn channel_state(log: &TestState) -> String {
     let image = log.image();
     let Some(work_state) = image.work_state(channel(0)) else {
         return "gone".into();
@@ -97,22 +97,24 @@ fn channel_state(log: &Log) -> String {
 
 #[test]
 fn channels_are_assigned_moved_and_reclaimed() {
+    // A step has a label, a command, its reply, and the `channel_state` afterwards. In a reply, `stale`
+    // lists the positions of the ignored reports.
     type Step = (&'static str, Command, &'static str, &'static str);
     let steps: Vec<Step> = vec![
         (
-            "placed",
+            "the channel is assigned to A",
             assign_channel(0, None, A),
             "Assigned { done: 1, rejected: 0 }",
             "2 then -",
         ),
         (
-            "placed twice",
+            "assigning it to B as well is rejected",
             assign_channel(0, None, B),
             "Assigned { done: 0, rejected: 1 }",
             "2 then -",
         ),
         (
-            "held",
+            "A confirms the channel",
             send_report(2, 1, 0, held(0)),
             "Reported { stale: [] }",
             "2 then -",
@@ -130,13 +132,13 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "2 then -",
         ),
         (
-            "moved",
+            "the channel starts moving to B",
             assign_channel(0, Some(A), B),
             "Assigned { done: 1, rejected: 0 }",
             "2 then 3",
         ),
         (
-            "moved again",
+            "a repeated move is rejected",
             assign_channel(0, Some(A), B),
             "Assigned { done: 0, rejected: 1 }",
             "2 then 3",
@@ -148,19 +150,19 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "2 then 3",
         ),
         (
-            "released",
+            "A releases the channel, and B takes over",
             send_report(2, 1, 0, WorkStatus::Released),
             "Reported { stale: [] }",
             "3 then -",
         ),
         (
-            "released twice",
+            "a repeated release is stale",
             send_report(2, 1, 0, WorkStatus::Released),
             "Reported { stale: [0] }",
             "3 then -",
         ),
         (
-            "reclaimed from a live worker",
+            "nothing is reclaimed from a live worker",
             reclaim(B),
             "Reclaimed { done: 0, more: false }",
             "3 then -",
@@ -184,19 +186,19 @@ fn channels_are_assigned_moved_and_reclaimed() {
             "- then -",
         ),
         (
-            "reclaimed twice",
+            "a repeated reclaim finds nothing",
             reclaim(B),
             "Reclaimed { done: 0, more: false }",
             "- then -",
         ),
         (
-            "placed again",
+            "the channel is assigned to A again",
             assign_channel(0, None, A),
             "Assigned { done: 1, rejected: 0 }",
             "2 then -",
         ),
         (
-            "dropped",
+            "the collection is dropped",
             drop_named("books"),
             "CollectionDropped { existed: true }",
             "2 then -",
@@ -306,7 +308,7 @@ fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
 
 #[test]
 fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
-    let mut log = Log::new();
+    let mut log = TestState::new();
     for command in [data_node("a"), open_session(WorkerKind::Proxy, "p")] {
         log.apply(&command).expect("accepted");
     }
@@ -314,7 +316,7 @@ fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
         log.apply(&create(&format!("c{number}"))).expect("created");
     }
     assert_eq!(log.image().unassigned_work(WorkKind::DataChannel).count(), 0);
-    log.raise(feature::WORK);
+    log.raise(feature::WORK); // Upgrades the cluster to the feature level that has assignments.
     let jobs: Vec<Job> = log.image().jobs().collect();
     let kinds: Vec<_> = jobs.iter().map(|job| job.kind).collect();
     assert_eq!(kinds, [JobKind::AdoptCollections, JobKind::AdoptSessions]);
@@ -329,7 +331,11 @@ fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
             }
         }
     }
-    assert_eq!(steps.len(), 3, "{steps:?}");
+    assert_eq!(
+        steps.len(),
+        3,
+        "2 steps for collections, 1 for sessions: {steps:?}"
+    );
     let image = log.image();
     assert_eq!(image.unassigned_work(WorkKind::DataChannel).count(), 300);
     assert_eq!(image.workers().map(|worker| worker.id.0).collect::<Vec<_>>(), [2]);

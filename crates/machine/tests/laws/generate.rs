@@ -4,13 +4,13 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_coordinator::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, AlterIndex, Binlog, BinlogFile, BinlogKind,
-    BuiltIndex, CloseSession, CollectionId, CompactedSegment, CompleteCompaction, ConsistencyLevel,
-    CoordinatorCommand, CreateAlias, CreateCollection, CreateDatabase, CreateIndex, CreatePartition,
-    DataCommand, DataType, DropAlias, DropCollection, DropDatabase, DropIndex, DropPartition, Field,
-    IndexCommand, IndexId, IndexType, Job, JobKind, LeaseId, LoadCollection, MovedCheckpoint, OpenSession,
-    PartitionId, Properties, QueryCommand, QueryReplicaId, ReleaseCollection, RenameCollection,
-    SaveBinlogPaths, SavedSegment, Schema, SegmentId, SegmentState, TransferNode, TransferReplicas,
-    WantedRows, Work, WorkCommand, WorkMove, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
+    BuiltIndex, CheckpointUpdate, CloseSession, CollectionId, CompactedSegment, CompleteCompaction,
+    ConsistencyLevel, CoordinatorCommand, CreateAlias, CreateCollection, CreateDatabase, CreateIndex,
+    CreatePartition, DataCommand, DataType, DropAlias, DropCollection, DropDatabase, DropIndex,
+    DropPartition, Field, IndexCommand, IndexId, IndexType, Job, JobKind, LeaseId, LoadCollection,
+    OpenSession, PartitionId, Properties, QueryCommand, QueryReplicaId, ReleaseCollection, RenameCollection,
+    RowRequest, SaveBinlogPaths, Schema, SegmentId, SegmentReport, SegmentState, TransferNode,
+    TransferReplicas, Work, WorkCommand, WorkMove, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
 };
 use quorate_kv::{KvAlarm, KvAlarmKind, KvCommand, NewMember};
 use quorate_machine::{Command, IdleClient, RequestId};
@@ -150,19 +150,21 @@ fn binlogs() -> impl Strategy<Value = Vec<Binlog>> {
     prop::collection::vec(binlog, 0..3)
 }
 
-fn saved_segment() -> impl Strategy<Value = SavedSegment> {
+fn saved_segment() -> impl Strategy<Value = SegmentReport> {
     let state = prop::option::weighted(0.5, prop::sample::select(SegmentState::ALL));
-    (segment_id(), 0u64..9, state, binlogs()).prop_map(|(segment, checkpoint, state, binlogs)| SavedSegment {
-        segment,
-        checkpoint,
-        state,
-        binlogs,
+    (segment_id(), 0u64..9, state, binlogs()).prop_map(|(segment, checkpoint, state, binlogs)| {
+        SegmentReport {
+            segment,
+            checkpoint,
+            state,
+            binlogs,
+        }
     })
 }
 
 fn data_command() -> impl Strategy<Value = DataCommand> {
     let wanted = (collection_id(), 3u64..16, 0u32..3, 1u64..65_536).prop_map(
-        |(collection, partition, shard, rows)| WantedRows {
+        |(collection, partition, shard, rows)| RowRequest {
             collection,
             partition: PartitionId(partition),
             shard,
@@ -171,7 +173,7 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
     );
     let session = || (2u64..16, 1u64..6).prop_map(|(session, epoch)| (LeaseId(session), Epoch(epoch)));
     let moved =
-        (collection_id(), 0u32..3, 0u64..9).prop_map(|(collection, shard, timestamp)| MovedCheckpoint {
+        (collection_id(), 0u32..3, 0u64..9).prop_map(|(collection, shard, timestamp)| CheckpointUpdate {
             collection,
             shard,
             timestamp,
@@ -248,10 +250,10 @@ fn work_command() -> impl Strategy<Value = WorkCommand> {
     let report = (work(), status).prop_map(|(work, status)| WorkReport { work, status });
     let job = prop::sample::select(JobKind::ALL);
     let target = prop_oneof![Just((0, 0)), (2u64..12, Just(0)), (2u64..12, 3u64..24)];
-    let job = (job, target).prop_map(|(kind, (collection, part))| Job {
+    let job = (job, target).prop_map(|(kind, (collection, target_id))| Job {
         kind,
         collection: CollectionId(collection),
-        part,
+        target_id,
     });
     prop_oneof![
         6 => prop::collection::vec(planned.clone(), 0..60).prop_map(|moves| WorkCommand::Assign { moves }),

@@ -157,7 +157,7 @@ fn why_not_built(
     let result = results.into_iter().find(|result| result.index == index);
     match result.map(|result| result.outcome) {
         Some(IndexOutcome::Built(_)) => "There is no such assignment: the index is already built.".to_owned(),
-        Some(IndexOutcome::GivenUp { why }) => format!(
+        Some(IndexOutcome::Abandoned { why }) => format!(
             "The build failed too often and is no longer retried; last error: {why:?}. Run `quorate \
              index alter` to retry it."
         ),

@@ -2,9 +2,9 @@
 
 use quorate_api::v1;
 use quorate_coordinator::{
-    Binlog, BinlogFile, BinlogKind, CollectionId, CompactedSegment, CompleteCompaction, CoordinatorReply,
-    DataCommand, DataReply, LeaseId, MovedCheckpoint, PartitionId, SaveBinlogPaths, SavedSegment, SegmentId,
-    SegmentState, WantedRows,
+    Binlog, BinlogFile, BinlogKind, CheckpointUpdate, CollectionId, CompactedSegment, CompleteCompaction,
+    CoordinatorReply, DataCommand, DataReply, LeaseId, PartitionId, RowRequest, SaveBinlogPaths, SegmentId,
+    SegmentReport, SegmentState,
 };
 use quorate_machine::{Command, Reply};
 use quorate_types::Epoch;
@@ -52,7 +52,8 @@ writes! {
             epoch: Epoch(self.epoch),
             channels: list("channels", self.channels, CHANNELS_PER_REQUEST_MAX, moved_checkpoint)?,
         },
-    ), Reply::Coordinator(CoordinatorReply::Data(DataReply::Moved { stale })) => { stale };
+    ), Reply::Coordinator(CoordinatorReply::Data(DataReply::CheckpointsUpdated { not_assigned })) =>
+        { stale: not_assigned };
 
     CompleteCompactionRequest -> CompleteCompactionResponse as Command::from(DataCommand::CompleteCompaction(
         CompleteCompaction {
@@ -70,8 +71,8 @@ writes! {
     }), Reply::Coordinator(CoordinatorReply::Data(DataReply::Dropped { count })) => { dropped: count };
 }
 
-fn wanted_rows(wanted: v1::WantedRows) -> Result<WantedRows, Malformed> {
-    Ok(WantedRows {
+fn wanted_rows(wanted: v1::WantedRows) -> Result<RowRequest, Malformed> {
+    Ok(RowRequest {
         collection: CollectionId(wanted.collection_id),
         partition: PartitionId(wanted.partition_id),
         shard: wanted.shard,
@@ -108,8 +109,8 @@ fn compacted_segment(output: v1::CompactionOutput) -> Result<CompactedSegment, M
     })
 }
 
-fn saved_segment(segment: v1::SavedSegment) -> Result<SavedSegment, Malformed> {
-    Ok(SavedSegment {
+fn saved_segment(segment: v1::SavedSegment) -> Result<SegmentReport, Malformed> {
+    Ok(SegmentReport {
         segment: SegmentId(segment.segment_id),
         checkpoint: segment.checkpoint,
         state: SegmentState::optional("state", segment.state)?,
@@ -117,7 +118,7 @@ fn saved_segment(segment: v1::SavedSegment) -> Result<SavedSegment, Malformed> {
     })
 }
 
-fn moved_checkpoint(channel: v1::ChannelCheckpoint) -> Result<MovedCheckpoint, Malformed> {
+fn moved_checkpoint(channel: v1::ChannelCheckpoint) -> Result<CheckpointUpdate, Malformed> {
     let checkpoint = channel
         .checkpoint
         .ok_or_else(|| Malformed::missing("checkpoint"))?;
@@ -126,7 +127,7 @@ fn moved_checkpoint(channel: v1::ChannelCheckpoint) -> Result<MovedCheckpoint, M
         checkpoint.message_id.len(),
         MESSAGE_ID_BYTES_MAX,
     )?;
-    Ok(MovedCheckpoint {
+    Ok(CheckpointUpdate {
         collection: CollectionId(channel.collection_id),
         shard: channel.shard,
         timestamp: checkpoint.timestamp,

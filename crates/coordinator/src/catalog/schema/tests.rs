@@ -1,4 +1,4 @@
-//! Tests of the rules for schemas.
+//! Tests schema validation. A `..Stray` rule rejects a parameter that does not apply to the field's type.
 
 use super::*;
 
@@ -54,14 +54,14 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
             many.chain([vector("v")]).collect(),
             Err(("", Rule::TooManyFields)),
         ),
-        ("no key", vec![vector("v")], Err(("", Rule::NoPrimaryKey))),
+        ("no primary key", vec![vector("v")], Err(("", Rule::NoPrimaryKey))),
         (
             "duplicate field name",
             vec![id(), vector("v"), vector("v")],
             Err(("v", Rule::DuplicateName)),
         ),
         (
-            "two keys",
+            "two primary keys",
             vec![
                 id(),
                 field(DataType::Int64, |f| f.primary_key = true),
@@ -70,7 +70,7 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
             Err(("f", Rule::SecondPrimaryKey)),
         ),
         (
-            "float key",
+            "float primary key",
             vec![field(DataType::Float, |f| f.primary_key = true), vector("v")],
             Err(("f", Rule::PrimaryKeyType)),
         ),
@@ -119,16 +119,16 @@ fn a_schema_has_one_primary_key_and_one_to_four_vectors() {
 }
 
 #[test]
-fn a_partition_key_is_one_int64_or_varchar_beside_the_primary_key() {
+fn a_partition_key_is_one_int64_or_varchar_other_than_the_primary_key() {
     use SchemaRule as Rule;
     let cases: Vec<Case> = vec![
         (
-            "int64",
+            "int64 partition key",
             vec![field(DataType::Int64, |f| f.partition_key = true)],
             Ok(()),
         ),
         (
-            "varchar",
+            "varchar partition key",
             vec![field(DataType::VarChar, |f| {
                 (f.partition_key, f.max_length) = (true, 9)
             })],
@@ -145,12 +145,12 @@ fn a_partition_key_is_one_int64_or_varchar_beside_the_primary_key() {
             Err(("g", Rule::SecondPartitionKey)),
         ),
         (
-            "bool",
+            "bool partition key",
             vec![field(DataType::Bool, |f| f.partition_key = true)],
             Err(("f", Rule::PartitionKeyType)),
         ),
         (
-            "nullable",
+            "nullable partition key",
             vec![field(DataType::Int64, |f| {
                 (f.partition_key, f.nullable) = (true, true)
             })],
@@ -174,7 +174,7 @@ fn a_partition_key_is_one_int64_or_varchar_beside_the_primary_key() {
 }
 
 #[test]
-fn fields_have_what_their_type_needs_and_nothing_else() {
+fn fields_have_exactly_the_parameters_that_their_type_needs() {
     use DataType as T;
     use SchemaRule as Rule;
     let cases: Vec<(&str, Field, Option<Rule>)> = vec![
@@ -231,7 +231,7 @@ fn fields_have_what_their_type_needs_and_nothing_else() {
             Some(Rule::DimensionStray),
         ),
         (
-            "null vector",
+            "nullable vector",
             field(T::FloatVector, |f| (f.dimension, f.nullable) = (8, true)),
             Some(Rule::VectorNullable),
         ),
@@ -260,14 +260,14 @@ fn fields_have_what_their_type_needs_and_nothing_else() {
             None,
         ),
         (
-            "array of texts",
+            "array of varchars",
             field(T::Array, |f| {
                 (f.element_type, f.max_capacity, f.max_length) = (Some(T::VarChar), 1, 9);
             }),
             None,
         ),
         (
-            "array of texts without length",
+            "array of varchars without length",
             field(T::Array, |f| {
                 (f.element_type, f.max_capacity) = (Some(T::VarChar), 1);
             }),
@@ -367,6 +367,11 @@ fn field_ids_are_assigned_in_order() {
         fields: vec![id(), vector("v")],
         dynamic_fields: true,
     };
-    let ids: Vec<_> = schema.numbered().fields.iter().map(|field| field.id).collect();
+    let ids: Vec<_> = schema
+        .with_field_ids()
+        .fields
+        .iter()
+        .map(|field| field.id)
+        .collect();
     assert_eq!(ids, [100, 101]);
 }

@@ -1,4 +1,6 @@
-//! Table tests of single commands: the setup, the command, and the expected outcome.
+//! Tests single segment commands. A case has a name, setup commands, the command and the expected outcome.
+//! `setup()` creates collection 2 with two shards and segments of 8,192 rows, and a data node (session 4)
+//! that is assigned shard 0. `A` and `B` are the segment ids 5 and 6.
 
 use super::*;
 use crate::fixture::check_with_assignments as check;
@@ -6,18 +8,18 @@ use crate::fixture::{drop_named, format_outcome};
 
 #[test]
 fn space_is_reserved_for_rows() {
-    let row_in = |collection, partition, shard| WantedRows {
+    let row_in = |collection, partition, shard| RowRequest {
         collection: CollectionId(collection),
         partition: PartitionId(partition),
         shard,
         rows: 1,
     };
-    let many = |count| vec![wanted_rows(0, 1); count];
+    let many = |count| vec![row_request(0, 1); count];
     check(vec![
         (
             "each shard's first reservation creates a segment",
             setup(),
-            assign([wanted_rows(0, 10), wanted_rows(1, 5), wanted_rows(0, 1)]),
+            reserve([row_request(0, 10), row_request(1, 5), row_request(0, 1)]),
             "Data(Assigned { until: LogTime(2004), rows: [\
              AssignedRows { wanted: 0, segment: SegmentId(5), rows: 10 }, \
              AssignedRows { wanted: 1, segment: SegmentId(6), rows: 5 }, \
@@ -25,8 +27,8 @@ fn space_is_reserved_for_rows() {
         ),
         (
             "rows that do not fit go into a new segment",
-            setup_then([assign([wanted_rows(0, 8_000)])]),
-            assign([wanted_rows(0, 200)]),
+            setup_then([reserve([row_request(0, 8_000)])]),
+            reserve([row_request(0, 200)]),
             "Data(Assigned { until: LogTime(2005), rows: [\
              AssignedRows { wanted: 0, segment: SegmentId(5), rows: 192 }, \
              AssignedRows { wanted: 0, segment: SegmentId(6), rows: 8 }] })",
@@ -34,11 +36,11 @@ fn space_is_reserved_for_rows() {
         (
             "unknown collections, partitions and shards get nothing",
             setup(),
-            assign([
+            reserve([
                 row_in(9, 3, 0),
                 row_in(2, 9, 0),
                 row_in(2, 3, 2),
-                wanted_rows(0, 1),
+                row_request(0, 1),
             ]),
             "Data(Assigned { until: LogTime(2004), rows: [\
              AssignedRows { wanted: 3, segment: SegmentId(5), rows: 1 }] })",
@@ -46,19 +48,19 @@ fn space_is_reserved_for_rows() {
         (
             "no rows",
             setup(),
-            assign([wanted_rows(0, 0)]),
+            reserve([row_request(0, 0)]),
             "the parameter wanted.rows must be from 1 to 65536",
         ),
         (
             "too many rows",
             setup(),
-            assign([wanted_rows(0, 65_537)]),
+            reserve([row_request(0, 65_537)]),
             "the parameter wanted.rows must be from 1 to 65536",
         ),
         (
             "too many requests",
             setup(),
-            assign(many(257)),
+            reserve(many(257)),
             "the parameter wanted has more than 256 entries",
         ),
     ]);
@@ -69,13 +71,13 @@ fn flush_seals_segments() {
     check(vec![
         (
             "all segments of a collection",
-            setup_then([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]),
+            setup_then([reserve([row_request(0, 1), row_request(1, 1)])]),
             flush(&[]),
             "Data(Flushing { until: SegmentId(6) })",
         ),
         (
             "an already sealed segment",
-            setup_then([assign([wanted_rows(0, 1)]), flush(&[A])]),
+            setup_then([reserve([row_request(0, 1)]), flush(&[A])]),
             flush(&[A]),
             "Data(Flushing { until: SegmentId(5) })",
         ),
@@ -108,16 +110,16 @@ fn flush_seals_segments() {
 
 #[test]
 fn only_the_channel_holder_can_report_on_its_segments() {
-    let rows = || saved(A, 9, &[binlog(50, 10)], None);
-    let growing = || setup_then([assign([wanted_rows(0, 10), wanted_rows(1, 10)])]);
+    let rows = || report(A, 9, &[binlog(50, 10)], None);
+    let growing = || setup_then([reserve([row_request(0, 10), row_request(1, 10)])]);
     let concat = |mut commands: Vec<Command>, more: Vec<Command>| {
         commands.extend(more);
         commands
     };
     let mut without_id = rows();
     without_id.binlogs[0].id = 0;
-    let mut wide = rows();
-    wide.binlogs[0].files = vec![wide.binlogs[0].files[0]; 73];
+    let mut too_wide = rows();
+    too_wide.binlogs[0].files = vec![too_wide.binlogs[0].files[0]; 73];
     check(vec![
         (
             "the channel's holder",
@@ -128,17 +130,17 @@ fn only_the_channel_holder_can_report_on_its_segments() {
         (
             "a channel that the worker does not hold",
             growing(),
-            save_as(SESSION, EPOCH, 1, saved(B, 9, &[binlog(50, 10)], None)),
+            save_as(SESSION, EPOCH, 1, report(B, 9, &[binlog(50, 10)], None)),
             "the worker is not assigned the channel of shard 1 of collection 2; stop consuming it",
         ),
         (
             "a segment of another shard",
             growing(),
-            save(saved(B, 9, &[binlog(50, 10)], None)),
+            save(report(B, 9, &[binlog(50, 10)], None)),
             "Data(Saved { gone: [SegmentId(6)] })",
         ),
         (
-            "another epoch",
+            "the wrong session epoch",
             growing(),
             save_as(SESSION, Epoch(2), 0, rows()),
             "session 4 with epoch 2 has ended: it expired, was closed, or was replaced; open a new one",
@@ -170,25 +172,25 @@ fn only_the_channel_holder_can_report_on_its_segments() {
         (
             "a growing segment cannot be flushed",
             growing(),
-            save(saved(A, 9, &[], Some(SegmentState::Flushed))),
+            save(report(A, 9, &[], Some(SegmentState::Flushed))),
             "segment 5 is growing, so it cannot become flushed",
         ),
         (
             "a worker cannot drop a segment",
             growing(),
-            save(saved(A, 9, &[], Some(SegmentState::Dropped))),
+            save(report(A, 9, &[], Some(SegmentState::Dropped))),
             "segment 5 is growing, so it cannot become dropped",
         ),
         (
             "a flush before the reservations expire",
             concat(growing(), vec![flush(&[])]),
-            save(saved(A, 9, &[], Some(SegmentState::Flushed))),
+            save(report(A, 9, &[], Some(SegmentState::Flushed))),
             "segment 5 has row allocations that are valid until 2004 (Unix time in milliseconds); flush it after that",
         ),
         (
-            "rows from before the checkpoint, under another id",
+            "rows from before the checkpoint, in a binlog with a new id",
             concat(growing(), vec![save(rows())]),
-            save(saved(A, 9, &[binlog(51, 10)], None)),
+            save(report(A, 9, &[binlog(51, 10)], None)),
             "segment 5 already has all rows up to timestamp 9; continue after that timestamp, and never add rows to a flushed segment",
         ),
         (
@@ -200,19 +202,19 @@ fn only_the_channel_holder_can_report_on_its_segments() {
         (
             "a binlog of too many fields",
             growing(),
-            save(wide),
+            save(too_wide),
             "the parameter segments.binlogs.files has more than 72 entries",
         ),
         (
             "too many binlogs",
             growing(),
-            save(saved(A, 9, &vec![binlog(50, 1); 257], None)),
+            save(report(A, 9, &vec![binlog(50, 1); 257], None)),
             "the parameter segments.binlogs has more than 256 entries",
         ),
         (
             "the same binlog twice",
             growing(),
-            save(saved(A, 9, &[binlog(50, 1), binlog(50, 1)], None)),
+            save(report(A, 9, &[binlog(50, 1), binlog(50, 1)], None)),
             "the parameter segments.binlogs are named twice",
         ),
     ]);
@@ -270,25 +272,25 @@ fn compaction_replaces_inputs_with_outputs() {
         ),
     ];
     for (name, command, want) in cases {
-        let mut log = flushed_log();
-        assert_eq!(format_outcome(log.apply(&command)), want, "{name}");
+        let mut state = flushed_state();
+        assert_eq!(format_outcome(state.apply(&command)), want, "{name}");
     }
 
-    let mut log = flushed_log();
+    let mut state = flushed_state();
     let command = compact(&[(x, 1), (y, 1)], &[(A, 12), (B, 8)]);
     for _ in 0..2 {
         assert_eq!(
-            format_outcome(log.apply(&command)),
+            format_outcome(state.apply(&command)),
             "Data(Compacted)",
             "a retry gets the same reply"
         );
     }
     assert_eq!(
-        segments(&log),
+        segments(&state),
         ["5 flushed 12", "6 flushed 8", "7 dropped 10", "8 dropped 10"]
     );
     let other = compact(&[(x, 1), (y, 1)], &[]);
-    assert!(log.apply(&other).is_err(), "the inputs are already compacted");
-    let size = log.image().data_size(BOOKS, None).expect("a size");
+    assert!(state.apply(&other).is_err(), "the inputs are already compacted");
+    let size = state.image().data_size(BOOKS, None).expect("a size");
     assert_eq!((size.segments, size.rows), (2, 20));
 }

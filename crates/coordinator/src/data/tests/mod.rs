@@ -8,11 +8,11 @@ use quorate_types::Epoch;
 
 use super::binlog::{Binlog, BinlogFile, BinlogKind};
 use super::command::{
-    CompactedSegment, CompleteCompaction, DataCommand, SaveBinlogPaths, SavedSegment, WantedRows,
+    CompactedSegment, CompleteCompaction, DataCommand, RowRequest, SaveBinlogPaths, SegmentReport,
 };
 use super::read::SegmentFilter;
 use crate::command::{AllocId, CoordinatorCommand as Command, OpenSession};
-use crate::fixture::{Log, create_with, worker};
+use crate::fixture::{TestState, create_with, worker};
 use crate::object_id::{CollectionId, LeaseId, PartitionId, SegmentId, WorkerId};
 use crate::segment_state::SegmentState;
 use crate::session::WorkerKind;
@@ -62,8 +62,8 @@ fn setup_then(commands: impl IntoIterator<Item = Command>) -> Vec<Command> {
     setup().into_iter().chain(commands).collect()
 }
 
-fn wanted_rows(shard: u32, rows: u64) -> WantedRows {
-    WantedRows {
+fn row_request(shard: u32, rows: u64) -> RowRequest {
+    RowRequest {
         collection: BOOKS,
         partition: PARTITION,
         shard,
@@ -71,7 +71,7 @@ fn wanted_rows(shard: u32, rows: u64) -> WantedRows {
     }
 }
 
-fn assign(wanted: impl IntoIterator<Item = WantedRows>) -> Command {
+fn reserve(wanted: impl IntoIterator<Item = RowRequest>) -> Command {
     Command::Data(DataCommand::AssignSegment {
         wanted: wanted.into_iter().collect(),
     })
@@ -97,13 +97,13 @@ fn binlog(id: u64, rows: u64) -> Binlog {
     }
 }
 
-fn saved(
+fn report(
     segment: SegmentId,
     checkpoint: u64,
     binlogs: &[Binlog],
     state: Option<SegmentState>,
-) -> SavedSegment {
-    SavedSegment {
+) -> SegmentReport {
+    SegmentReport {
         segment,
         checkpoint,
         state,
@@ -111,7 +111,7 @@ fn saved(
     }
 }
 
-fn save_as(session: LeaseId, epoch: Epoch, shard: u32, segment: SavedSegment) -> Command {
+fn save_as(session: LeaseId, epoch: Epoch, shard: u32, segment: SegmentReport) -> Command {
     Command::Data(DataCommand::SaveBinlogPaths(SaveBinlogPaths {
         session,
         epoch,
@@ -121,7 +121,7 @@ fn save_as(session: LeaseId, epoch: Epoch, shard: u32, segment: SavedSegment) ->
     }))
 }
 
-fn save(segment: SavedSegment) -> Command {
+fn save(segment: SegmentReport) -> Command {
     save_as(SESSION, EPOCH, 0, segment)
 }
 
@@ -148,49 +148,49 @@ fn allocate(count: u64) -> Command {
     Command::AllocId(AllocId { count })
 }
 
-/// A log in which the setup and `commands` were accepted.
-fn log(commands: impl IntoIterator<Item = Command>) -> Log {
-    let mut log = Log::at_level(feature::WORK);
+/// The state after applying the setup and `commands`.
+fn state_after(commands: impl IntoIterator<Item = Command>) -> TestState {
+    let mut state = TestState::at_level(feature::WORK);
     for command in setup_then(commands) {
-        log.apply(&command).expect("accepted");
+        state.apply(&command).expect("accepted");
     }
-    log
+    state
 }
 
-/// A log with two flushed segments of ten rows each, and two allocated but unused ids.
-fn flushed_log() -> Log {
-    let mut log = log([allocate(2)]);
-    // The segments get the ids after the unused ones.
-    for (id, log_id) in [(SegmentId(7), 70), (SegmentId(8), 80)] {
-        let written = saved(id, 9, &[binlog(log_id, 10)], Some(SegmentState::Flushed));
-        for (stamp, command) in [
-            (0, assign([wanted_rows(0, 10)])),
+/// A state with two flushed segments (7 and 8) of ten rows each. Ids `A` and `B` are allocated but unused.
+fn flushed_state() -> TestState {
+    let mut state = state_after([allocate(2)]);
+    for (id, binlog_id) in [(SegmentId(7), 70), (SegmentId(8), 80)] {
+        let written = report(id, 9, &[binlog(binlog_id, 10)], Some(SegmentState::Flushed));
+        for (log_time, command) in [
+            (0, reserve([row_request(0, 10)])),
             (0, flush(&[])),
             (LATER * id.0, save(written)),
         ] {
-            log.apply_at(stamp, &command).expect("accepted");
+            state.apply_at(log_time, &command).expect("accepted");
         }
     }
-    log
+    state
 }
 
-/// Runs all background jobs to completion.
-fn run_jobs(log: &mut Log) {
+fn run_jobs(state: &mut TestState) {
     for _ in 0..100 {
-        let jobs: Vec<Job> = log.image().jobs().collect();
+        let jobs: Vec<Job> = state.image().jobs().collect();
         if jobs.is_empty() {
             return;
         }
         for job in jobs {
-            log.apply(&Command::Work(WorkCommand::Step(job))).expect("a step");
+            state
+                .apply(&Command::Work(WorkCommand::Step(job)))
+                .expect("a step");
         }
     }
     panic!("the background jobs do not finish");
 }
 
 /// The id, state and row count of each segment of the collection.
-fn segments(log: &Log) -> Vec<String> {
-    let image = log.image();
+fn segments(state: &TestState) -> Vec<String> {
+    let image = state.image();
     let page = image.list_segments(BOOKS, &SegmentFilter::default(), &PageRequest::default());
     let segments = page.expect("a page").items.into_iter();
     segments

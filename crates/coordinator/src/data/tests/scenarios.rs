@@ -1,4 +1,6 @@
-//! Tests of sequences of commands.
+//! Tests sequences of commands on segments and channels. The parent module's setup creates the collection
+//! `BOOKS` with two shards, and a data node that is assigned shard 0. `A` and `B` are the first segments
+//! (ids 5 and 6), and `segments()` lists each segment as "id state rows".
 
 use bytes::Bytes;
 use quorate_state::Value;
@@ -7,182 +9,192 @@ use quorate_types::limits::{DROPPED_SEGMENT_MS, SEGMENT_AGE_MS_MAX};
 
 use super::*;
 use crate::command::{DropCollection, DropPartition};
-use crate::data::command::{DataReply, MovedCheckpoint};
+use crate::data::command::{CheckpointUpdate, DataReply};
 use crate::data::segment::Segment;
 use crate::fixture::{create_partition, drop_named, format_outcome};
 use crate::reply::CoordinatorReply as Reply;
 
 #[test]
 fn rows_are_counted_once_however_often_they_are_reported() {
-    let mut log = log([assign([wanted_rows(0, 30)])]);
-    let first = save(saved(A, 9, &[binlog(50, 10)], None));
-    let second = save(saved(A, 12, &[binlog(51, 5)], None));
+    let mut state = state_after([reserve([row_request(0, 30)])]);
+    let first = save(report(A, 9, &[binlog(50, 10)], None));
+    let second = save(report(A, 12, &[binlog(51, 5)], None));
     for command in [&first, &first, &second, &first, &second] {
-        log.apply(command).expect("accepted");
+        state.apply(command).expect("accepted");
     }
-    assert_eq!(segments(&log), ["5 growing 15"]);
-    log.apply(&flush(&[])).expect("sealed");
-    let last = save(saved(A, 20, &[binlog(52, 1)], Some(SegmentState::Flushed)));
-    for stamp in [LATER, LATER + 1] {
-        log.apply_at(stamp, &last).expect("a repeated flush is accepted");
+    assert_eq!(segments(&state), ["5 growing 15"]);
+    state.apply(&flush(&[])).expect("sealed");
+    let last = save(report(A, 20, &[binlog(52, 1)], Some(SegmentState::Flushed)));
+    for log_time in [LATER, LATER + 1] {
+        state
+            .apply_at(log_time, &last)
+            .expect("a repeated flush is accepted");
     }
-    log.apply(&first).expect("an old report");
-    assert_eq!(segments(&log), ["5 flushed 16"]);
-    let size = log.image().data_size(BOOKS, Some(PARTITION)).expect("a size");
+    state.apply(&first).expect("an old report");
+    assert_eq!(segments(&state), ["5 flushed 16"]);
+    let size = state.image().data_size(BOOKS, Some(PARTITION)).expect("a size");
     assert_eq!((size.segments, size.rows, size.bytes), (1, 16, 320));
 
-    // Deletes may still arrive. They raise the version, which a compaction checks.
+    // A flushed segment still accepts deletes. They increment its version, so that a compaction detects them.
     let mut deletes = binlog(53, 3);
     deletes.kind = BinlogKind::Delete;
-    log.apply(&save(saved(A, 30, &[deletes], None)))
+    state
+        .apply(&save(report(A, 30, &[deletes], None)))
         .expect("accepted");
-    let segment = log.image().segment(BOOKS, A).expect("a segment");
+    let segment = state.image().segment(BOOKS, A).expect("a segment");
     assert_eq!(
         (segment.version, segment.deleted_rows(), segment.rows),
         (4, 3, 16)
     );
-    let more = save(saved(A, 40, &[binlog(54, 1)], None));
-    assert!(log.apply(&more).is_err(), "no rows after the flush");
+    let more = save(report(A, 40, &[binlog(54, 1)], None));
+    assert!(state.apply(&more).is_err(), "a flushed segment takes no rows");
 }
 
 #[test]
-fn sealing_notifies_the_data_node() {
-    let mut log = log([assign([wanted_rows(0, 8_191), wanted_rows(1, 1)])]);
-    let generation = |log: &Log| {
-        let assigned = log.image().assignments(WorkerId(SESSION.0)).next();
+fn sealing_increments_the_generation_of_the_channel_assignment() {
+    let mut state = state_after([reserve([row_request(0, 8_191), row_request(1, 1)])]);
+    let generation = |state: &TestState| {
+        let assigned = state.image().assignments(WorkerId(SESSION.0)).next();
         assigned.expect("the channel").generation
     };
-    assert_eq!(generation(&log), 0);
-    log.apply(&assign([wanted_rows(0, 1)])).expect("the last row");
-    assert_eq!(generation(&log), 1);
-    assert_eq!(segments(&log), ["5 sealed 0", "6 growing 0"]);
-    log.apply(&flush(&[])).expect("seals another channel's segment");
-    assert_eq!(generation(&log), 1);
+    assert_eq!(generation(&state), 0);
+    state
+        .apply(&reserve([row_request(0, 1)]))
+        .expect("the row fills and seals the segment");
+    assert_eq!(generation(&state), 1);
+    assert_eq!(segments(&state), ["5 sealed 0", "6 growing 0"]);
+    state.apply(&flush(&[])).expect("seals another channel's segment");
+    assert_eq!(generation(&state), 1);
 }
 
 #[test]
 fn empty_segment_is_dropped_when_it_is_flushed() {
-    let mut log = log([assign([wanted_rows(0, 30)]), flush(&[])]);
-    let done = save(saved(A, 9, &[], Some(SegmentState::Flushed)));
-    log.apply_at(LATER, &done).expect("flushed");
-    assert_eq!(segments(&log), ["5 dropped 0"]);
+    let mut state = state_after([reserve([row_request(0, 30)]), flush(&[])]);
+    let done = save(report(A, 9, &[], Some(SegmentState::Flushed)));
+    state.apply_at(LATER, &done).expect("flushed");
+    assert_eq!(segments(&state), ["5 dropped 0"]);
 }
 
 #[test]
 fn old_segments_are_sealed_and_young_ones_skipped() {
-    let mut log = log([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]);
+    let mut state = state_after([reserve([row_request(0, 1), row_request(1, 1)])]);
     let seal = Command::Data(DataCommand::SealSegments {
         segments: vec![(BOOKS, A), (BOOKS, B), (BOOKS, SegmentId(99))],
     });
-    assert_eq!(format_outcome(log.apply(&seal)), "Data(Sealed { count: 0 })");
+    assert_eq!(format_outcome(state.apply(&seal)), "Data(Sealed { count: 0 })");
     let due = LogTime(SEGMENT_AGE_MS_MAX + 10);
-    let image = log.image();
+    let image = state.image();
     assert_eq!(image.segments_to_seal(LogTime(10)).count(), 0);
     let found: Vec<_> = image.segments_to_seal(due).collect();
     assert_eq!(found, [(BOOKS, A), (BOOKS, B)]);
-    let sealed = log.apply_at(due.0, &seal);
+    let sealed = state.apply_at(due.0, &seal);
     assert_eq!(format_outcome(sealed), "Data(Sealed { count: 2 })");
 }
 
 #[test]
 fn checkpoints_only_move_forward() {
-    let moved = |shard, timestamp, message_id: &'static str| MovedCheckpoint {
+    let checkpoint_at = |shard, timestamp, message_id: &'static str| CheckpointUpdate {
         collection: BOOKS,
         shard,
         timestamp,
         message_id: Bytes::from(message_id),
     };
-    let update = |channels: Vec<MovedCheckpoint>| {
+    let update = |channels: Vec<CheckpointUpdate>| {
         Command::Data(DataCommand::UpdateChannelCheckpoint {
             session: SESSION,
             epoch: EPOCH,
             channels,
         })
     };
-    let mut log = log([]);
+    let mut state = state_after([]);
     let mut outcomes = Vec::new();
     for channels in [
-        vec![moved(0, 5, "a"), moved(1, 5, "a")],
-        vec![moved(0, 4, "b")],
-        vec![moved(0, 5, "c")],
-        vec![moved(0, 8, "d"), moved(0, 7, "e")],
+        vec![checkpoint_at(0, 5, "a"), checkpoint_at(1, 5, "a")],
+        vec![checkpoint_at(0, 4, "b")],
+        vec![checkpoint_at(0, 5, "c")],
+        vec![checkpoint_at(0, 8, "d"), checkpoint_at(0, 7, "e")],
     ] {
-        outcomes.push(format_outcome(log.apply(&update(channels))));
+        outcomes.push(format_outcome(state.apply(&update(channels))));
     }
-    let moved_all = "Data(Moved { stale: [] })";
-    assert_eq!(
-        outcomes,
-        ["Data(Moved { stale: [1] })", moved_all, moved_all, moved_all]
-    );
-    let image = log.image();
+    // The worker is not assigned shard 1. A timestamp that is not newer is accepted, but changes nothing.
+    let accepted = "Data(CheckpointsUpdated { not_assigned: [] })";
+    let second_rejected = "Data(CheckpointsUpdated { not_assigned: [1] })";
+    assert_eq!(outcomes, [second_rejected, accepted, accepted, accepted]);
+    let image = state.image();
     let channel = image.channel(BOOKS, 0).expect("a channel");
     let checkpoint = channel.checkpoint.expect("a checkpoint");
     assert_eq!((checkpoint.timestamp, &checkpoint.message_id[..]), (8, &b"d"[..]));
     assert_eq!(image.channel(BOOKS, 1).expect("a channel").checkpoint, None);
 
-    let long = MovedCheckpoint {
+    let long = CheckpointUpdate {
         message_id: Bytes::from(vec![0; 256]),
-        ..moved(0, 9, "")
+        ..checkpoint_at(0, 9, "")
     };
-    let rejection = format_outcome(log.apply(&update(vec![long])));
+    let rejection = format_outcome(state.apply(&update(vec![long])));
     assert_eq!(
         rejection,
         "the parameter channels.message_id is longer than 255 bytes"
     );
-    let rejection = format_outcome(log.apply(&update(vec![moved(0, 9, ""); 257])));
+    let rejection = format_outcome(state.apply(&update(vec![checkpoint_at(0, 9, ""); 257])));
     assert_eq!(rejection, "the parameter channels has more than 256 entries");
-    log.apply(&drop_named("books")).expect("dropped");
+    state.apply(&drop_named("books")).expect("dropped");
 }
 
 #[test]
 fn dropped_segments_are_purged_after_their_retention_time() {
-    let mut log = flushed_log();
+    let mut state = flushed_state();
     let dropped = drop_segments(&[SegmentId(7)]);
-    assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 1 })");
-    assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 0 })");
+    assert_eq!(
+        format_outcome(state.apply(&dropped)),
+        "Data(Dropped { count: 1 })"
+    );
+    assert_eq!(
+        format_outcome(state.apply(&dropped)),
+        "Data(Dropped { count: 0 })"
+    );
     assert!(
-        log.apply(&drop_segments(&[A])).is_err(),
+        state.apply(&drop_segments(&[A])).is_err(),
         "the segment does not exist"
     );
     let purge = Command::Data(DataCommand::PurgeSegments);
-    let now = log.image().log_time().0;
+    let now = state.image().log_time().0;
     for (at, want) in [(now + DROPPED_SEGMENT_MS - 1, 0), (now + DROPPED_SEGMENT_MS, 1)] {
-        let has_any = log.image().has_segments_to_purge(LogTime(at));
+        let has_any = state.image().has_segments_to_purge(LogTime(at));
         assert_eq!(has_any, want == 1);
-        let outcome = log.apply_at(at, &purge);
+        let outcome = state.apply_at(at, &purge);
         assert_eq!(
             format_outcome(outcome),
             format!("Data(Purged {{ count: {want} }})")
         );
     }
-    assert_eq!(segments(&log), ["8 flushed 10"]);
+    assert_eq!(segments(&state), ["8 flushed 10"]);
 }
 
 #[test]
-fn segments_of_a_dropped_partition_or_collection_are_dropped_in_steps() {
-    let mut log = flushed_log();
-    log.apply(&create_partition("books", "p")).expect("created");
+fn segments_of_a_dropped_partition_or_collection_are_dropped_by_a_background_job() {
+    let mut state = flushed_state();
+    state.apply(&create_partition("books", "p")).expect("created");
     let partition = PartitionId(9);
-    let rows = WantedRows {
+    let rows = RowRequest {
         partition,
-        ..wanted_rows(0, 5)
+        ..row_request(0, 5)
     };
-    log.apply(&assign([rows])).expect("a reservation");
+    state.apply(&reserve([rows])).expect("a reservation");
     let dropped = Command::DropPartition(DropPartition {
         collection: "books".into(),
         name: "p".into(),
         ..DropPartition::default()
     });
-    log.apply(&dropped).expect("dropped");
-    let nothing = "Data(Assigned { until: LogTime(42000), rows: [] })";
-    assert_eq!(format_outcome(log.apply(&assign([rows]))), nothing);
-    run_jobs(&mut log);
-    assert_eq!(segments(&log), ["7 flushed 10", "8 flushed 10", "10 dropped 0"]);
+    state.apply(&dropped).expect("dropped");
+    let no_reservation = "Data(Assigned { until: LogTime(42000), rows: [] })";
+    assert_eq!(format_outcome(state.apply(&reserve([rows]))), no_reservation);
+    run_jobs(&mut state);
+    assert_eq!(segments(&state), ["7 flushed 10", "8 flushed 10", "10 dropped 0"]);
 
-    log.apply(&assign([wanted_rows(0, 5)])).expect("a reservation");
-    log.apply(&drop_named("books")).expect("dropped");
-    run_jobs(&mut log);
-    let image = log.image();
+    state.apply(&reserve([row_request(0, 5)])).expect("a reservation");
+    state.apply(&drop_named("books")).expect("dropped");
+    run_jobs(&mut state);
+    let image = state.image();
     for id in [7, 8, 10, 11] {
         let segment = image.segment(BOOKS, SegmentId(id)).expect("a segment");
         assert_eq!(segment.state, SegmentState::Dropped, "{id}");
@@ -190,32 +202,32 @@ fn segments_of_a_dropped_partition_or_collection_are_dropped_in_steps() {
     let page = image.list_segments(BOOKS, &SegmentFilter::default(), &PageRequest::default());
     assert!(page.is_err(), "a dropped collection cannot be listed");
     // A new collection with the same name starts empty, so dropping it starts no background job.
-    log.apply(&create_with("books", |_| ())).expect("created");
+    state.apply(&create_with("books", |_| ())).expect("created");
     let again = Command::DropCollection(DropCollection {
         name: "books".into(),
         ..DropCollection::default()
     });
-    log.apply(&again).expect("dropped");
-    assert_eq!(log.image().jobs().count(), 0);
+    state.apply(&again).expect("dropped");
+    assert_eq!(state.image().jobs().count(), 0);
 }
 
 #[test]
-fn large_flush_seals_its_segments_in_steps() {
-    let mut log = log([]);
+fn large_flush_seals_its_segments_by_a_background_job() {
+    let mut state = state_after([]);
     let mut wanted = Vec::new();
     for number in 0..130 {
-        let created = format_outcome(log.apply(&create_partition("books", &format!("p{number}"))));
+        let created = format_outcome(state.apply(&create_partition("books", &format!("p{number}"))));
         let id = created.trim_matches(|letter: char| !letter.is_ascii_digit());
         let partition = PartitionId(id.parse().expect("an id"));
-        wanted.extend([0, 1].map(|shard| WantedRows {
+        wanted.extend([0, 1].map(|shard| RowRequest {
             partition,
-            ..wanted_rows(shard, 1)
+            ..row_request(shard, 1)
         }));
     }
     for wanted in wanted.chunks(100) {
-        log.apply(&assign(wanted.to_vec())).expect("a reservation");
+        state.apply(&reserve(wanted.to_vec())).expect("a reservation");
     }
-    let growing = |log: &Log| {
+    let growing = |state: &TestState| {
         let filter = SegmentFilter {
             states: vec![SegmentState::Growing],
             ..SegmentFilter::default()
@@ -224,41 +236,41 @@ fn large_flush_seals_its_segments_in_steps() {
             rows: 1_000,
             token: String::new(),
         };
-        let page = log.image().list_segments(BOOKS, &filter, &page);
+        let page = state.image().list_segments(BOOKS, &filter, &page);
         page.expect("a page").items.len()
     };
     for command in [flush(&[]), Command::Data(DataCommand::FlushAll)] {
-        assert_eq!(growing(&log), 260);
-        let Ok(Reply::Data(DataReply::Flushing { until })) = log.apply(&command) else {
+        assert_eq!(growing(&state), 260);
+        let Ok(Reply::Data(DataReply::Flushing { until: max_id })) = state.apply(&command) else {
             panic!("the flush was not accepted");
         };
-        run_jobs(&mut log);
-        assert_eq!(growing(&log), 0);
-        let image = log.image();
-        assert_eq!(image.is_flushed(Some(BOOKS), &[], until), Ok(false));
-        assert_eq!(image.is_flushed(None, &[], until), Ok(false));
+        run_jobs(&mut state);
+        assert_eq!(growing(&state), 0);
+        let image = state.image();
+        assert_eq!(image.is_flushed(Some(BOOKS), &[], max_id), Ok(false));
+        assert_eq!(image.is_flushed(None, &[], max_id), Ok(false));
         assert_eq!(image.is_flushed(None, &[], SegmentId(10)), Ok(true));
         for wanted in wanted.chunks(100) {
-            log.apply(&assign(wanted.to_vec())).expect("a reservation");
+            state.apply(&reserve(wanted.to_vec())).expect("a reservation");
         }
     }
 }
 
 #[test]
-fn readers_see_channels_and_segments() {
-    let mut log = log([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]);
-    log.apply(&create_with("more", |_| ())).expect("created");
-    let image = log.image();
+fn channels_and_segments_can_be_listed_and_filtered() {
+    let mut state = state_after([reserve([row_request(0, 1), row_request(1, 1)])]);
+    state.apply(&create_with("more", |_| ())).expect("created");
+    let image = state.image();
     let mut request = PageRequest {
         rows: 1,
         token: String::new(),
     };
-    let mut seen = Vec::new();
+    let mut listed = Vec::new();
     loop {
         let page = image.list_channels(None, &request).expect("a page");
         for channel in page.items {
             let worker = channel.worker.map(|worker| worker.name).unwrap_or_default();
-            seen.push(format!(
+            listed.push(format!(
                 "{} {} {:?} {worker}",
                 channel.collection, channel.shard, channel.state
             ));
@@ -268,7 +280,7 @@ fn readers_see_channels_and_segments() {
         }
         request.token = page.next_token;
     }
-    assert_eq!(seen, ["2 0 ToWatch d", "2 1 ToWatch ", "7 0 ToWatch "]);
+    assert_eq!(listed, ["2 0 ToWatch d", "2 1 ToWatch ", "7 0 ToWatch "]);
     let books_channels = image
         .list_channels(Some(BOOKS), &PageRequest::default())
         .expect("a page");
@@ -318,10 +330,9 @@ fn readers_see_channels_and_segments() {
     );
 }
 
-/// A million segments must fit in memory.
+/// The metadata of a million segments must fit in memory.
 #[test]
-fn a_flushed_segments_row_is_small() {
-    use Value;
+fn metadata_of_a_flushed_segment_encodes_to_under_180_bytes() {
     let mut segment = Segment::new(
         BOOKS,
         PARTITION,
@@ -329,22 +340,22 @@ fn a_flushed_segments_row_is_small() {
         SegmentId(1 << 30),
         LogTime(1_800_000_000_000),
     );
-    segment.enter(SegmentState::Flushed, LogTime(1_800_000_000_000));
+    segment.set_state(SegmentState::Flushed, LogTime(1_800_000_000_000));
     segment.checkpoint = 450_409_894_576_128_004;
     let files = (100..108).map(|field| BinlogFile {
         field,
         bytes: 60_000_000,
     });
     let files: Vec<_> = files.collect();
-    let log = |id, kind| Binlog {
+    let binlog = |id, kind| Binlog {
         id,
         kind,
         rows: 1_000_000,
         files: files.clone(),
     };
     segment.add_binlogs(&[
-        log(1 << 31, BinlogKind::Insert),
-        log(1 << 32, BinlogKind::Statistics),
+        binlog(1 << 31, BinlogKind::Insert),
+        binlog(1 << 32, BinlogKind::Statistics),
     ]);
     let bytes = segment.encode().len();
     assert!(bytes < 180, "{bytes} bytes");

@@ -6,7 +6,7 @@ use super::*;
 use crate::catalog::collection::ConsistencyLevel;
 use crate::command::{CoordinatorCommand as Command, CreateAlias};
 use crate::fixture::{
-    Log, check, create, create_alias, create_database, create_partition, create_with, drop_named,
+    TestState, check, create, create_alias, create_database, create_partition, create_with, drop_named,
     format_outcome, keyed_schema,
 };
 
@@ -20,50 +20,55 @@ fn rename(from: (&str, &str), to: (&str, &str)) -> Command {
 }
 
 #[test]
-fn a_collection_is_created_once() {
-    let same = "CollectionCreated { id: CollectionId(2), shards: [Shard { virtual_channel: \"q-dml_0_2v0\", \
-                physical_channel: \"q-dml_0\" }] }";
+fn repeated_create_succeeds_only_with_the_same_definition() {
+    let created = "CollectionCreated { id: CollectionId(2), shards: [Shard { \
+                   virtual_channel: \"q-dml_0_2v0\", physical_channel: \"q-dml_0\" }] }";
     let exists = "collection \"books\" already exists in database \"default\" with a different definition";
     let books = || vec![create("books")];
-    let other = |change: fn(&mut CreateCollection)| create_with("books", change);
+    let books_with = |change: fn(&mut CreateCollection)| create_with("books", change);
     check(vec![
-        ("new", vec![], create("books"), same),
-        ("the same again", books(), create("books"), same),
+        ("new", vec![], create("books"), created),
+        ("identical create", books(), create("books"), created),
         (
             "defaults spelled out",
             books(),
-            other(|c| (c.shards, c.database) = (1, "default".into())),
-            same,
+            books_with(|c| (c.shards, c.database) = (1, "default".into())),
+            created,
         ),
         (
             "different properties are ignored",
             books(),
-            other(|c| c.properties = [("k".into(), "v".into())].into()),
-            same,
+            books_with(|c| c.properties = [("k".into(), "v".into())].into()),
+            created,
         ),
         (
             "manually added partitions are ignored",
             vec![create("books"), create_partition("books", "p")],
             create("books"),
-            same,
+            created,
         ),
         (
             "another description",
             books(),
-            other(|c| c.description = "d".into()),
+            books_with(|c| c.description = "d".into()),
             exists,
         ),
         (
             "another schema",
             books(),
-            other(|c| c.schema.dynamic_fields = true),
+            books_with(|c| c.schema.dynamic_fields = true),
             exists,
         ),
-        ("other shards", books(), other(|c| c.shards = 2), exists),
+        (
+            "another shard count",
+            books(),
+            books_with(|c| c.shards = 2),
+            exists,
+        ),
         (
             "another consistency",
             books(),
-            other(|c| c.consistency_level = ConsistencyLevel::Strong),
+            books_with(|c| c.consistency_level = ConsistencyLevel::Strong),
             exists,
         ),
         (
@@ -123,25 +128,25 @@ fn sizes_are_checked() {
 
 #[test]
 fn a_full_catalog_rejects_collections_and_partitions_until_a_drop() {
-    let mut log = Log::new();
+    let mut state = TestState::new();
     for number in 0..COLLECTIONS_MAX {
-        assert!(log.apply(&create(&format!("c{number}"))).is_ok(), "{number}");
+        assert!(state.apply(&create(&format!("c{number}"))).is_ok(), "{number}");
     }
-    assert_eq!(log.apply(&create("more")), Err(Rejection::CollectionLimit));
+    assert_eq!(state.apply(&create("more")), Err(Rejection::CollectionLimit));
     assert_eq!(
-        log.apply(&create_partition("c0", "p")),
+        state.apply(&create_partition("c0", "p")),
         Err(Rejection::CapacityLimit)
     );
-    assert!(log.apply(&drop_named("c1")).is_ok());
-    assert!(log.apply(&create("more")).is_ok());
+    assert!(state.apply(&drop_named("c1")).is_ok());
+    assert!(state.apply(&create("more")).is_ok());
 }
 
 #[test]
 fn a_partition_key_creates_16_partitions_by_default() {
-    let mut log = Log::new();
+    let mut state = TestState::new();
     let keyed = create_with("k", |create| create.schema = keyed_schema());
-    assert!(log.apply(&keyed).is_ok());
-    let image = log.image();
+    assert!(state.apply(&keyed).is_ok());
+    let image = state.image();
     let partitions = image
         .list_partitions("", "k", &PageRequest::default())
         .expect("the object exists");
@@ -154,14 +159,14 @@ fn a_partition_key_creates_16_partitions_by_default() {
         (names.len(), names[0], names[15]),
         (16, "_default_0", "_default_15")
     );
-    assert!(log.apply(&keyed).is_ok(), "an identical create succeeds");
+    assert!(state.apply(&keyed).is_ok(), "an identical create succeeds");
     let fewer = create_with("k", |create| {
         create.schema = keyed_schema();
         create.partitions = 8;
     });
     assert!(
-        log.apply(&fewer).is_err(),
-        "another number of partitions is another collection"
+        state.apply(&fewer).is_err(),
+        "a different partition count conflicts with the existing collection"
     );
 }
 
@@ -170,7 +175,7 @@ fn drop_is_rejected_through_an_alias_or_while_aliases_exist() {
     let aliased = || vec![create("books"), create_alias("b", "books")];
     check(vec![
         (
-            "dropped",
+            "an existing collection",
             vec![create("books"), create_partition("books", "p")],
             drop_named("books"),
             "CollectionDropped { existed: true }",
@@ -191,13 +196,13 @@ fn drop_is_rejected_through_an_alias_or_while_aliases_exist() {
             "CollectionDropped { existed: false }",
         ),
         (
-            "by alias",
+            "the collection is named by its alias",
             aliased(),
             drop_named("b"),
             "collection \"b\" in database \"default\": the name is an alias; use the collection's own name",
         ),
         (
-            "with aliases",
+            "the collection has aliases",
             aliased(),
             drop_named("books"),
             "collection \"books\" in database \"default\": aliases point at the collection; drop or alter them \
@@ -208,16 +213,16 @@ fn drop_is_rejected_through_an_alias_or_while_aliases_exist() {
 
 #[test]
 fn a_collection_that_is_created_again_has_a_new_id_and_no_leftovers() {
-    let mut log = Log::new();
+    let mut state = TestState::new();
     for command in [
         create("books"),
         create_partition("books", "p"),
         drop_named("books"),
         create("books"),
     ] {
-        assert!(log.apply(&command).is_ok());
+        assert!(state.apply(&command).is_ok());
     }
-    let image = log.image();
+    let image = state.image();
     let books = image.describe_collection("", "books").expect("the object exists");
     assert!(books.id > CollectionId(2));
     assert_eq!(
@@ -228,60 +233,60 @@ fn a_collection_that_is_created_again_has_a_new_id_and_no_leftovers() {
 }
 
 #[test]
-fn renaming_moves_the_name_and_nothing_else() {
-    let two = || vec![create("books"), create("films"), create_database("db")];
+fn rename_needs_a_valid_unused_name_and_respects_aliases() {
+    let setup = || vec![create("books"), create("films"), create_database("db")];
     let aliased = || vec![create("books"), create_alias("b", "books"), create_database("db")];
     check(vec![
         (
             "another name",
-            two(),
+            setup(),
             rename(("", "books"), ("", "tomes")),
             "CollectionRenamed",
         ),
         (
             "another database",
-            two(),
+            setup(),
             rename(("", "books"), ("db", "books")),
             "CollectionRenamed",
         ),
         (
             "the same name",
-            two(),
+            setup(),
             rename(("", "books"), ("default", "books")),
             "the parameter new_name is the same as the current name",
         ),
         (
             "a taken name",
-            two(),
+            setup(),
             rename(("", "books"), ("", "films")),
             "collection \"films\" already exists in database \"default\" with a different definition",
         ),
         (
             "a bad name",
-            two(),
+            setup(),
             rename(("", "books"), ("", "1")),
             "the collection name \"1\" must start with a letter or an underscore",
         ),
         (
             "a missing collection",
-            two(),
+            setup(),
             rename(("", "maps"), ("", "charts")),
             "there is no collection \"maps\" in database \"default\"",
         ),
         (
             "a missing target database",
-            two(),
+            setup(),
             rename(("", "books"), ("nowhere", "books")),
             "there is no database \"nowhere\"",
         ),
         (
-            "by alias",
+            "the collection is named by its alias",
             aliased(),
             rename(("", "b"), ("", "c")),
             "collection \"b\" in database \"default\": the name is an alias; use the collection's own name",
         ),
         (
-            "to an alias",
+            "the new name is an alias",
             aliased(),
             rename(("", "books"), ("", "b")),
             "collection \"b\" in database \"default\": an alias already has this name; choose another or drop the alias",
@@ -328,7 +333,7 @@ fn altering_changes_properties_and_description() {
             "the parameter description is longer than 1024 bytes",
         ),
         (
-            "by alias",
+            "the collection is named by its alias",
             vec![create("books"), create_alias("b", "books")],
             alter(|a| a.name = "b".into()),
             "CollectionAltered",
@@ -340,7 +345,7 @@ fn altering_changes_properties_and_description() {
             "there is no collection \"books\" in database \"default\"",
         ),
         (
-            "isolation without a key",
+            "partition key isolation without a partition key",
             books(),
             alter(|a| a.set = [("partitionkey.isolation".into(), "true".into())].into()),
             "the parameter set.partitionkey.isolation needs a schema with a partition key",
@@ -350,7 +355,7 @@ fn altering_changes_properties_and_description() {
 
 #[test]
 fn oversized_names_are_truncated_in_rejections() {
-    let mut log = Log::new();
+    let mut state = TestState::new();
     let huge = "x".repeat(1 << 20);
     for command in [
         create(&huge),
@@ -361,7 +366,7 @@ fn oversized_names_are_truncated_in_rejections() {
             alias: "a".into(),
         }),
     ] {
-        let rejection = format_outcome(log.apply(&command));
+        let rejection = format_outcome(state.apply(&command));
         assert!(rejection.len() < 700, "{} bytes", rejection.len());
     }
 }

@@ -14,7 +14,7 @@ use crate::command::{CoordinatorCommand as Command, OpenSession};
 use crate::data;
 use crate::data::event::SegmentEvent;
 use crate::data::segment::Segment;
-use crate::fixture::{Log, create, format_outcome, worker};
+use crate::fixture::{TestState, create, format_outcome, worker};
 use crate::handlers::segment_event;
 use crate::object_id::{CollectionId, IndexId, LeaseId, PartitionId, SegmentId, WorkerId};
 use crate::reply::CoordinatorReply as Reply;
@@ -56,7 +56,7 @@ fn drop_index(name: &str) -> Command {
     }))
 }
 
-fn open_index_node(log: &mut Log) -> (LeaseId, Epoch) {
+fn open_index_node(log: &mut TestState) -> (LeaseId, Epoch) {
     let mut worker = worker("builder");
     worker.kind = WorkerKind::IndexNode;
     let ttl_ms = 10_000;
@@ -66,9 +66,9 @@ fn open_index_node(log: &mut Log) -> (LeaseId, Epoch) {
     }
 }
 
-/// A machine with the collection `books` and an index node.
+/// A test state machine (`log`, read through `image()`) with the collection `books` and an index node.
 struct Scenario {
-    log: Log,
+    log: TestState,
     collection: CollectionId,
     session: LeaseId,
     epoch: Epoch,
@@ -76,7 +76,7 @@ struct Scenario {
 
 impl Scenario {
     fn new() -> Self {
-        let mut log = Log::at_level(feature::WORK);
+        let mut log = TestState::at_level(feature::WORK);
         let Ok(Reply::CollectionCreated { id, .. }) = log.apply(&create("books")) else {
             panic!("no collection");
         };
@@ -91,7 +91,6 @@ impl Scenario {
         scenario
     }
 
-    /// A scenario that also has an index.
     fn indexed() -> (Self, IndexId) {
         let mut scenario = Self::new();
         let index = scenario.create("");

@@ -10,7 +10,7 @@ use crate::command::CoordinatorCommand as Command;
 use crate::data;
 use crate::data::event::SegmentEvent;
 use crate::data::segment::Segment;
-use crate::fixture::{Log, create_partition, create_with};
+use crate::fixture::{TestState, create_partition, create_with};
 use crate::handlers::segment_event::publish;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::query::load::QueryReplica;
@@ -23,17 +23,17 @@ use crate::work::command::{WorkCommand, WorkMove, WorkReply, WorkReport, WorkSta
 use crate::work::item::WorkKind;
 use crate::work::row::Assignment;
 
-/// A cluster with query nodes.
+/// `log` is a test state machine that applies commands; its `image()` is a read-only view of the state.
 pub(super) struct Scenario {
-    pub(super) log: Log,
+    pub(super) log: TestState,
     pub(super) books: CollectionId,
 }
 
 impl Scenario {
     /// Creates the collection `books` with two shards and a partition `p`, and query nodes that declare the
     /// given groups.
-    pub(super) fn begin(nodes: &[(&str, &str)]) -> Self {
-        let mut log = Log::at_level(FEATURE_LEVEL_MAX);
+    pub(super) fn new(nodes: &[(&str, &str)]) -> Self {
+        let mut log = TestState::at_level(FEATURE_LEVEL_MAX);
         let books = create_with("books", |create| create.shards = 2);
         for command in [books, create_partition("books", "p")] {
             log.apply(&command).expect("the setup is accepted");
@@ -67,15 +67,15 @@ impl Scenario {
         found.expect("the object exists").id
     }
 
-    /// Writes a flushed segment, and notifies loading and indexing. `flushed` only writes it.
+    /// Writes a flushed segment and publishes its flush event, which `put_segment` omits.
     pub(super) fn flush(&mut self, partition: &str, rows: u64) -> Segment {
-        let segment = self.flushed(partition, rows);
+        let segment = self.put_segment(partition, rows);
         self.log
             .change(|txn| publish(txn, SegmentEvent::Flushed(&segment)));
         segment
     }
 
-    pub(super) fn flushed(&mut self, partition: &str, rows: u64) -> Segment {
+    pub(super) fn put_segment(&mut self, partition: &str, rows: u64) -> Segment {
         let (collection, partition) = (self.books, self.partition(partition));
         self.log.change(|txn| {
             let id = SegmentId(txn.next_id());
@@ -112,7 +112,6 @@ impl Scenario {
         self.log.audit();
     }
 
-    /// Runs all background jobs to completion.
     pub(super) fn run_jobs(&mut self) {
         while let Some(job) = { self.image().jobs().next() } {
             self.run(&Command::Work(WorkCommand::Step(job)));
@@ -121,14 +120,14 @@ impl Scenario {
 
     /// Assigns each unassigned item to a node that already serves its replica, or else to the least loaded
     /// node. `work.parts().1` is the item's replica id.
-    pub(super) fn place(&mut self) {
+    pub(super) fn assign_all(&mut self) {
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
             let unassigned: Vec<_> = self.image().unassigned_work(kind).map(|(_, work)| work).collect();
             for work in unassigned {
                 let image = self.image();
                 let load = image.load(work.collection());
                 let replicas = load.map_or_else(Vec::new, |load| load.replicas);
-                // Skip a removed replica, whose segments are being retired in steps.
+                // Skip a removed replica, whose segments a background job is still retiring.
                 let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.parts().1) else {
                     continue;
                 };
@@ -180,11 +179,11 @@ impl Scenario {
         }
     }
 
-    /// Runs jobs, placement and reports until nothing is left to do.
-    pub(super) fn settle(&mut self) {
+    /// Runs jobs, assignments and reports four times, which is enough to leave nothing to do.
+    pub(super) fn run_until_idle(&mut self) {
         for _ in 0..4 {
             self.run_jobs();
-            self.place();
+            self.assign_all();
             self.report_all(&[]);
         }
     }

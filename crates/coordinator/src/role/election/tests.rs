@@ -1,15 +1,16 @@
-//! Tests of role elections.
+//! Tests of the election of one holder among the candidates for a role (an external service). A grant is one
+//! holder's tenure, identified by a fencing token. `beat` sends a heartbeat, and returns the role's status.
 
 use quorate_state::feature;
 
 use super::*;
 use crate::command::CoordinatorCommand as Command;
-use crate::fixture::{Log, Outcome, format_outcome};
+use crate::fixture::{Outcome, TestState, format_outcome};
 use crate::reply::CoordinatorReply as Reply;
 
 /// An election for the role `db`. Each candidate's name is also its id, and a final digit is its priority.
 struct Election {
-    log: Log,
+    log: TestState,
     now_ms: u64,
     sequence: u64,
 }
@@ -17,7 +18,7 @@ struct Election {
 impl Election {
     /// The first of `names` holds the role.
     fn among(names: &[&str]) -> Self {
-        let log = Log::at_level(feature::ROLES);
+        let log = TestState::at_level(feature::ROLES);
         let mut election = Self {
             log,
             now_ms: 1_000,
@@ -108,14 +109,14 @@ fn id(name: &str) -> Bytes {
 }
 
 #[test]
-fn only_a_release_or_a_current_expiry_ends_a_grant() {
+fn a_grant_ends_only_by_release_or_by_an_expiry_of_the_latest_heartbeat() {
     let mut election = Election::among(&["a1", "b9"]);
-    let (token, seen) = (election.role().status().token, election.sequence_of("a1"));
+    let (token, old_sequence) = (election.role().status().token, election.sequence_of("a1"));
     election.now_ms += 1_000_000;
-    assert!(!election.beat("b9").holds, "log time ends no grant");
+    assert!(!election.beat("b9").holds, "time alone ends no grant");
     assert!(!election.beat_with("b9", |beat| beat.released = token).holds);
     assert!(election.beat_with("a1", |beat| beat.released = token - 1).holds);
-    election.expire("a1", seen);
+    election.expire("a1", old_sequence);
     assert!(!election.beat("b9").holds, "the holder has renewed since");
     election.expire("a1", election.sequence_of("a1"));
     let granted = election.beat("b9");
@@ -144,7 +145,7 @@ fn vacant_role_goes_to_eligible_candidates_in_priority_order() {
     assert!(!election.beat_with("d4", |beat| beat.eligible = false).holds);
     assert!(
         !election.beat("b2").holds,
-        "reservations begin with the first request"
+        "b2 must wait for c3, counted from the first heartbeat of an eligible candidate"
     );
     assert!(election.beat("c3").holds);
 
@@ -156,7 +157,7 @@ fn vacant_role_goes_to_eligible_candidates_in_priority_order() {
     election.now_ms += 1;
     assert!(
         election.beat("b2").holds,
-        "d4 is silent and its reservation has passed"
+        "b2 has waited RESERVATION_MS for the silent d4"
     );
 }
 
@@ -219,6 +220,7 @@ fn a_transfer_overrides_priority_and_is_safe_to_repeat() {
     assert!(election.beat("a9").stop_requested && !election.beat("b1").holds);
     assert!(!election.release("a9").holds && !election.beat("c5").holds);
     assert!(election.beat("b1").holds);
+    // `token` is out of date now, so this transfer does nothing.
     assert!(election.transfer(token, "", true).is_ok());
     assert!(!election.role().status().stop_requested);
 }
@@ -226,17 +228,17 @@ fn a_transfer_overrides_priority_and_is_safe_to_repeat() {
 #[test]
 fn a_revoked_holder_cannot_renew_and_keeps_the_role_until_it_expires() {
     let mut election = Election::among(&["a", "b"]);
-    let seen = election.sequence_of("a");
+    let old_sequence = election.sequence_of("a");
     assert!(election.transfer(0, "", true).is_ok());
     assert!(election.transfer(0, "", false).is_ok());
     let status = election.beat("a");
     assert!(status.holds && status.revoked && !election.beat("b").holds);
-    election.expire("a", seen);
+    election.expire("a", old_sequence);
     assert!(election.beat("b").holds);
 }
 
 #[test]
-fn a_new_or_restored_cluster_waits_out_grants_that_it_cannot_know() {
+fn a_new_or_restored_cluster_grants_no_role_until_unrecorded_grants_have_expired() {
     let mut new = Election::among(&[]);
     for (uptime_ms, holds) in [(0, false), (3_299, false), (3_300, true)] {
         assert_eq!(new.beat_with("a", |beat| beat.uptime_ms = uptime_ms).holds, holds);
@@ -245,6 +247,7 @@ fn a_new_or_restored_cluster_waits_out_grants_that_it_cannot_know() {
     let mut election = Election::among(&["a", "b"]);
     election.resign("a");
     let mut restored = election.log.clone();
+    // This grant is missing from `restored`, which stands for a backup.
     let lost = election.beat_with("b", |beat| beat.uptime_ms = 0);
     assert!(lost.holds, "a restart of the same cluster does not wait");
 
@@ -276,7 +279,7 @@ fn a_grant_from_a_backup_is_not_renewed() {
 }
 
 #[test]
-fn invalid_requests_and_limits() {
+fn invalid_requests_and_requests_over_the_limits_are_rejected() {
     let mut election = Election::among(&[]);
     assert!(format_outcome(election.transfer(0, "", false)).contains("names no role"));
     let cases: [(fn(&mut RoleHeartbeat), &str); 6] = [
