@@ -13,10 +13,9 @@ pub(crate) const LEASES: Table<LeaseId, Lease> = Table::new(TableTag::Lease);
 
 /// The lease of a worker's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Lease {
-    /// The lease id.
     pub id: LeaseId,
-    /// The TTL in milliseconds.
     pub ttl_ms: u64,
 }
 
@@ -25,7 +24,6 @@ stored_row! {
     key LeaseId = id => [id];
 }
 
-/// Grants a lease under a new id.
 pub(crate) fn grant(txn: &mut Txn<'_>, ttl_ms: u64) -> Lease {
     let lease = Lease {
         id: LeaseId(txn.next_id()),
@@ -44,7 +42,6 @@ pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Lease> {
     LEASES.get(rows, id)
 }
 
-/// All leases, in id order.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Lease> + use<'_, R> {
     LEASES.scan(rows, LEASES.start(), None).map(|(_, lease)| lease)
 }

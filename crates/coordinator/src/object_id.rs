@@ -81,7 +81,7 @@ object_id!(
     IndexId
 );
 
-/// Lets these ids be the values of name index rows.
+/// Implements the row encoding for ids that are stored as values, in the tables that map names to ids.
 macro_rules! id_rows {
     ($($id:ident),+) => {$(
         impl<K> quorate_state::Value<K> for $id {

@@ -43,7 +43,7 @@ pub enum CoordinatorReply {
         existed: bool,
     },
     AliasAltered,
-    /// `first`, `first + 1`, ..., `first + count - 1`.
+    /// The ids `first..first + count` were allocated.
     IdsAllocated {
         first: u64,
         count: u64,
@@ -55,7 +55,7 @@ pub enum CoordinatorReply {
         replaced: Option<LeaseId>,
     },
     SessionClosed,
-    /// `count` is the number of the named leases that still existed.
+    /// `count` is how many of the leases listed in the command still existed.
     LeasesExpired {
         count: u64,
     },

@@ -1,5 +1,5 @@
-//! The objects that watchers see: the catalog, sessions, and the loads, shard leaders and indexes that
-//! proxies need. Changes to internal rows, such as name indexes, leases and other assignments, have no
+//! The objects that clients can watch: the catalog, sessions, loaded collections, shard leaders and
+//! indexes. Changes to internal rows, such as name indexes, leases and other assignments, have no
 //! resource kind.
 
 use quorate_state::{Change, TableTag};
@@ -40,8 +40,7 @@ impl ResourceKind {
         Self::Index,
     ];
 
-    /// The kind of the resource stored under a key.
-    fn of(key: &[u8]) -> Option<Self> {
+    fn from_key(key: &[u8]) -> Option<Self> {
         match TableTag::of(key)? {
             TableTag::Database => Some(Self::Database),
             TableTag::Collection => Some(Self::Collection),
@@ -102,7 +101,7 @@ impl Resource {
 
     /// Decodes a row. Returns `None` if it is not a resource.
     pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
-        match ResourceKind::of(key)? {
+        match ResourceKind::from_key(key)? {
             ResourceKind::Database => database::read(key, value).map(Self::Database),
             ResourceKind::Collection => collection::read(key, value).map(Self::Collection),
             ResourceKind::Partition => partition::read(key, value).map(Self::Partition),
@@ -117,8 +116,8 @@ impl Resource {
 
 /// Reads a change of the metadata as the change of a resource.
 pub trait ResourceChange {
-    /// The kind of the object that changed; `None` for internal rows. The change may affect only another part
-    /// of the object's row, in which case the resources before and after are equal, or both absent.
+    /// The kind of the object that changed; `None` for internal rows. If only fields that watchers do not see
+    /// have changed, the resources before and after are equal, or both absent.
     fn kind(&self) -> Option<ResourceKind>;
 
     /// The object before the change; `None` when it was created, and for internal tables.
@@ -130,7 +129,7 @@ pub trait ResourceChange {
 
 impl ResourceChange for Change {
     fn kind(&self) -> Option<ResourceKind> {
-        ResourceKind::of(&self.key)
+        ResourceKind::from_key(&self.key)
     }
 
     fn resource_before(&self) -> Option<Resource> {

@@ -3,7 +3,7 @@
 //! At most one session of each kind and name is live, and opening a session replaces the worker's live one.
 //! Every new session has a larger epoch, so a receiver that remembers the largest epoch it has seen can
 //! reject requests from any predecessor. Renewals never enter the log, because the leader keeps the lease
-//! timers. `work` tracks assignments.
+//! timers.
 
 use std::collections::BTreeMap;
 
@@ -44,29 +44,27 @@ pub struct Worker {
     pub zone: String,
     /// The resource group that it declares; may be empty.
     pub resource_group: String,
-    /// How much work it accepts, in units that it names itself.
+    /// How much work the worker accepts, by the name of a unit that the worker chooses.
     pub capacity: BTreeMap<String, u64>,
 }
 
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Session {
     /// The session id, which is also its lease id.
     pub id: LeaseId,
     /// The fencing token.
     pub epoch: Epoch,
-    /// The worker.
     pub worker: Worker,
-    /// The TTL of its lease, in milliseconds.
     pub ttl_ms: u64,
-    /// The log time at which it was opened.
     pub opened_at: LogTime,
     /// The worker id under which it accepts assignments; `None` if it accepts none.
     pub work_as: Option<WorkerId>,
 }
 
 impl Session {
-    /// The worker id under which it accepts assignments, or will once the feature level allows them.
+    /// The worker id under which it accepts assignments, or will once a cluster upgrade enables them.
     pub fn worker_id(&self) -> WorkerId {
         self.work_as.unwrap_or(WorkerId(self.id.0))
     }
@@ -81,7 +79,6 @@ stored_struct! {
     Worker <=> v1::Worker { kind, name, address, zone, resource_group, capacity }
 }
 
-/// Whether this session and epoch are current, and so not fenced.
 pub(crate) fn is_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> bool {
     get(rows, id).is_some_and(|session| session.epoch == epoch)
 }
@@ -100,19 +97,16 @@ pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Session> {
     SESSIONS.get(rows, id)
 }
 
-/// The live session of a worker.
 pub(crate) fn of_worker(rows: &impl Rows, kind: WorkerKind, name: &str) -> Option<Session> {
     get(rows, BY_WORKER.get(rows, (kind, name))?)
 }
 
-/// The live sessions of a kind, in name order.
 pub(crate) fn of_kind<R: Rows>(rows: &R, kind: WorkerKind) -> impl Iterator<Item = Session> + use<'_, R> {
     BY_WORKER
         .scan(rows, BY_WORKER.prefix(kind), None)
         .filter_map(|(_, id)| get(rows, id))
 }
 
-/// Lists the sessions of one kind or of all, ordered by kind and name.
 pub(crate) fn list(
     rows: &impl Rows,
     kind: Option<WorkerKind>,
@@ -138,7 +132,6 @@ pub(crate) fn read_worker(key: &[u8], value: &[u8]) -> Option<LeaseId> {
     BY_WORKER.decode(key, value)
 }
 
-/// The session's key in the worker index.
 pub(crate) fn worker_key(session: &Session) -> Vec<u8> {
     BY_WORKER.key((session.worker.kind, &session.worker.name))
 }

@@ -30,19 +30,19 @@ impl CoordinatorState {
         state
     }
 
-    /// Applies a command whose feature level has been reached. Returns its reply and its changes for
-    /// watchers. A rejection changes nothing.
+    /// Applies a command, and returns its reply and its changes for watchers. A rejection changes nothing.
+    /// The caller has checked that the cluster's feature level (its cluster version) allows the command.
     pub fn apply(&mut self, command: &Command) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
         self.metadata
             .transact(&mut self.object_counts, |txn| dispatch::execute(txn, command))
     }
 
-    /// Sets a feature level that is not below the current one, and writes the rows that it introduces.
+    /// Raises the feature level to `level`, and writes the rows that the new level introduces.
     pub fn raise_feature_level(&mut self, level: u32) -> Option<Arc<ChangeSet>> {
         let ((), change_set) = self.change(|txn| {
             let before = std::mem::replace(&mut txn.counters.feature_level, level);
             if before < feature::WORK && level >= feature::WORK {
-                job::adopt(txn); // Starts the jobs that upgrade existing collections and sessions.
+                job::begin_upgrade_jobs(txn);
                 group::create_default(txn);
             }
         });

@@ -1,6 +1,6 @@
 //! The upper bound for allocating timestamps.
 //!
-//! Each reservation is a time range that no other reservation overlaps, whichever replica leads and however
+//! The leader reserves time ranges through the log. No two overlap, whichever replica leads and however
 //! late a proposal commits. So no timestamp is allocated twice. The leader allocates timestamps within its
 //! range from memory, because there can be millions a second.
 
@@ -24,7 +24,6 @@ pub(crate) fn bound_ms(rows: &impl Rows) -> u64 {
     BOUND.get(rows, ()).map_or(0, |bound| bound.until_ms)
 }
 
-/// Whether a row of this table is valid.
-pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
+pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     BOUND.decode(key, value).is_some()
 }

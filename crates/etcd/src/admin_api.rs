@@ -34,15 +34,14 @@ pub(crate) trait AdminApi: ReplicaApi {
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<NodeId>, TransferError>> + Send;
 
-    /// This replica's Raft status.
     fn raft_status(&self) -> RaftStatus;
 
     /// A snapshot of the whole state that includes every write acknowledged before this call.
     fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
 }
 
-/// Proposes a command that needs a recent feature level. Rejects it instead if a member of an earlier release
-/// could not apply it. Call this after a linearizable read, so that the local feature level is current.
+/// Proposes a command, or rejects it if a member that runs an older release could not apply it. Call this
+/// after a linearizable read, so that the local feature level (like etcd's cluster version) is current.
 pub(crate) async fn propose_if_supported<R: ReplicaApi>(
     replica: &R,
     command: Command,
@@ -95,6 +94,7 @@ impl AdminApi for Replica {
     }
 
     async fn snapshot(&self, deadline: Instant) -> Result<SnapshotFile, Unavailable> {
+        // Any replica can make the backup. `sealed` computes its size, and appends etcd's checksum.
         let sealed = self.backup_anywhere(deadline).await?.sealed().await;
         Ok(SnapshotFile {
             bytes: sealed.bytes(),

@@ -32,7 +32,6 @@ use crate::rejection::{AdminError, Denied};
 pub(crate) struct Cluster<R> {
     pub(crate) replica: R,
     pub(crate) guard: Guard,
-    /// The scheme of the members' URLs.
     pub(crate) scheme: Scheme,
     pub(crate) list_access: ListAccess,
 }
@@ -40,6 +39,7 @@ pub(crate) struct Cluster<R> {
 /// Decides which callers may list the members while authentication is on.
 pub(crate) struct ListAccess {
     allows_anonymous: bool,
+    /// Ensures that the warning about anonymous requests is logged only once.
     hint: Once,
 }
 
@@ -69,9 +69,9 @@ impl ListAccess {
 }
 
 impl<R: AdminApi> Cluster<R> {
-    /// The members as this replica knows them.
     async fn local_members(&self) -> Result<Members, Status> {
-        // Read the pending members first, so that a member that starts meanwhile is in at least one list.
+        // Read the pending (added but unstarted) members first, so that none is missed if it starts
+        // meanwhile.
         let pending = self.replica.local_image()?.pending_members();
         let started = self.replica.membership().await.map_err(error::unavailable)?;
         Ok(Members::new(started, pending))
@@ -88,7 +88,6 @@ impl<R: AdminApi> Cluster<R> {
         self.local_members().await
     }
 
-    /// Applies a change, and lists the members after it.
     async fn change(
         &self,
         before: Members,
@@ -197,6 +196,7 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
                 );
                 self.list_access.allow(checked.await)
             };
+            // The gate aborts this check if the call must fail early, such as for `require-leader`.
             Gate::of(&request).repeatable(required).await?;
         } else if !self.list_access.allows_anonymous {
             let required = self.guard.require_local(

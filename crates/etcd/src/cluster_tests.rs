@@ -157,8 +157,8 @@ async fn invalid_member_requests_get_etcds_errors() {
     }
     let many = vec!["http://r4:2380/"; 100_000];
     assert_eq!(error_of(add(&service, &many, true).await), bad_urls());
-    let several = add(&service, &["http://new:2380", "http://other:2380"], true).await;
-    assert_eq!(error_of(several).0, Code::Unimplemented);
+    let two_urls = add(&service, &["http://new:2380", "http://other:2380"], true).await;
+    assert_eq!(error_of(two_urls).0, Code::Unimplemented);
 
     let not_found = || failure(Code::NotFound, "etcdserver: member not found");
     for id in [0, 5, u64::MAX] {
@@ -166,11 +166,11 @@ async fn invalid_member_requests_get_etcds_errors() {
         assert_eq!(error_of(promote(&service, id).await), not_found(), "{id}");
         assert_eq!(error_of(update(&service, id, &[]).await), not_found(), "{id}");
     }
-    let voter = failure(
+    let not_a_learner = failure(
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member",
     );
-    assert_eq!(error_of(promote(&service, 1).await), voter);
+    assert_eq!(error_of(promote(&service, 1).await), not_a_learner);
 
     let updated = update(&service, 4, &["http://r4:2380"])
         .await

@@ -4,7 +4,8 @@ use quorate_api::v1;
 use quorate_coordinator::{
     Collection, CoordinatorRejection, CoordinatorReply, Load, LoadCollection, LoadProgress, LoadedPartitions,
     Partition, PartitionId, QueryCommand, QueryReplica, QueryReplicaId, QueryReply, ReleaseCollection,
-    ResourceGroup, Served, ServedSegment, Session, ShardLeadership, TransferNode, TransferReplicas, WorkerId,
+    ResourceGroup, ServedCount, ServedSegment, Session, ShardLeadership, TransferNode, TransferReplicas,
+    WorkerId,
 };
 use quorate_machine::{Command, Image, Rejection, Reply};
 use quorate_state::Page;
@@ -227,8 +228,8 @@ fn find_load(image: &Image, database: &str, name: &str) -> Result<(Collection, L
 }
 
 /// The combined load progress. Each argument counts the items that are needed and those already served.
-fn progress(shards: Served, segments: Served) -> v1::LoadProgress {
-    let all = shards.and(segments);
+fn progress(shards: ServedCount, segments: ServedCount) -> v1::LoadProgress {
+    let all = shards.plus(segments);
     let state = if all.served == all.wanted {
         v1::LoadState::Loaded
     } else {
@@ -263,7 +264,7 @@ fn load_state(image: &Image, collection: &Collection, partitions: &[PartitionId]
         return total_progress(&load_progress);
     }
     let segments = partitions.iter().map(|id| load_progress.segments_of(*id));
-    let segments = segments.fold(Served::default(), Served::and);
+    let segments = segments.fold(ServedCount::default(), ServedCount::plus);
     progress(load_progress.shards, segments)
 }
 

@@ -1,5 +1,5 @@
-//! Runs the steps of background jobs. `job.part` is the id of the job's target: a replica, partition, index
-//! or last segment. The `Adopt` jobs upgrade collections and sessions that predate work assignment.
+//! Runs the steps of background jobs. `job.target_id` is the id of the job's target: a replica, partition,
+//! index or last segment. The `Adopt` jobs upgrade collections and sessions that predate work assignment.
 
 use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
 
@@ -19,17 +19,17 @@ pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
         let next = match job.kind {
             JobKind::AdoptCollections => channel::open_next_collection(txn, after),
             JobKind::AdoptSessions => session::enroll_next_worker(txn, after),
-            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.part, after),
-            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.part, after),
+            JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.target_id, after),
+            JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.target_id, after),
             JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, after),
             JobKind::DropPartitionSegments => {
-                let partition = Some(PartitionId(job.part));
+                let partition = Some(PartitionId(job.target_id));
                 drop_segments::drop_next(txn, job.collection, partition, after)
             }
-            JobKind::SealSegments => flush::seal_next(txn, job.collection, job.part, after),
+            JobKind::SealSegments => flush::seal_next(txn, job.collection, job.target_id, after),
             JobKind::FlushAll => flush::flush_next(txn, after),
-            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(job.part), after),
-            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(job.part), after),
+            JobKind::BuildIndex => build::build_next(txn, job.collection, IndexId(job.target_id), after),
+            JobKind::RemoveIndex => build::remove_next(txn, job.collection, IndexId(job.target_id), after),
         };
         let Some(next) = next else {
             JOBS.delete(txn, job.key());

@@ -1,9 +1,9 @@
-//! Index definitions.
+//! Stores and reads the definitions of the indexes on collection fields.
 //!
 //! As in Milvus (`internal/datacoord/index_meta.go`, `internal/proxy/task_index.go`), a field has at most one
 //! index, and an unnamed index is named after its field. Creating an identical index again returns its id,
 //! and dropping a missing one is not an error. Milvus alters and drops an index only while the collection is
-//! not loaded. Here, the query nodes reload its segments.
+//! not loaded. Quorate also allows that while it is loaded: the query nodes then reload its segments.
 
 use quorate_format::v1;
 use quorate_state::{Page, PageRequest, Rows, Table, TableTag, stored_row, truncated};
@@ -25,7 +25,6 @@ pub struct FieldIndex {
     pub id: IndexId,
     /// The name, which is unique in the collection.
     pub name: String,
-    /// The id of the indexed field.
     pub field_id: u64,
     /// The name of the indexed field.
     pub field: String,
@@ -56,7 +55,6 @@ pub(crate) fn get(rows: &impl Rows, collection: CollectionId, id: IndexId) -> Op
     INDEXES.get(rows, (collection, id))
 }
 
-/// An index by its name.
 pub(crate) fn describe(
     rows: &impl Rows,
     database: &str,
@@ -76,7 +74,6 @@ pub(crate) fn named(rows: &impl Rows, collection: &Collection, name: &str) -> Re
         })
 }
 
-/// Lists the indexes of a collection in id order, which is the order of creation.
 pub(crate) fn list(
     rows: &impl Rows,
     database: &str,
@@ -87,7 +84,6 @@ pub(crate) fn list(
     page.read(INDEXES, rows, INDEXES.prefix(collection.id), |index| index)
 }
 
-/// All indexes, ordered by collection.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = FieldIndex> + use<'_, R> {
     INDEXES.scan(rows, INDEXES.start(), None).map(|(_, index)| index)
 }

@@ -1,7 +1,7 @@
 //! The index coordinator: the indexes of collections, and their builds for every segment.
 //!
-//! For each index, every flushed segment has a result, has one task, or needs no build. A result is recorded
-//! once, in the transaction that ends its task. A failed build is retried with backoff. After
+//! For each index, a flushed segment has a build result or one build task, or needs no build. A result is
+//! saved once, in the transaction that ends its task. A failed build is retried with backoff. After
 //! [`INDEX_FAILURES_MAX`](quorate_types::limits::INDEX_FAILURES_MAX) failures it is abandoned and reported as
 //! failed, until the index is altered. Newly written segments are indexed before the backlog of a new index,
 //! so that a large collection does not delay others.

@@ -52,7 +52,6 @@ pub struct IndexProgress {
     pub index: FieldIndex,
     /// Failed if a build was abandoned, finished if no build remains, and otherwise in progress.
     pub state: IndexState,
-    /// The number of rows in all segments.
     pub total_rows: u64,
     pub indexed_rows: u64,
     /// The number of rows in segments whose build was abandoned.
@@ -231,7 +230,6 @@ fn segment_of_key(key: &[u8]) -> Option<SegmentId> {
     rest.is_empty().then_some(segment)
 }
 
-/// The build results of a segment, in order of index id.
 pub(crate) fn results(
     metadata: &impl Rows,
     collection: CollectionId,

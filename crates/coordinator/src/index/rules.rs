@@ -56,7 +56,6 @@ impl IndexType {
     }
 }
 
-/// The values that a parameter may have.
 #[derive(Debug, Clone, Copy)]
 enum Allowed {
     /// An integer in this inclusive range.
@@ -65,7 +64,7 @@ enum Allowed {
     Number(f64),
     Boolean,
     Text,
-    /// One of these strings. Any other is rejected with this rule.
+    /// One of these strings. Any other string is rejected for the given reason.
     OneOf(&'static [&'static str], IndexRule),
 }
 
@@ -74,7 +73,7 @@ type Params = &'static [(&'static str, Allowed)];
 /// The rules of an index type for some field types.
 struct TypeRules {
     index_type: IndexType,
-    fits: fn(&Field) -> bool,
+    accepts_field: fn(&Field) -> bool,
     /// The supported metrics, the default first. Empty for scalar indexes.
     metrics: &'static [MetricType],
     params: Params,
@@ -83,7 +82,7 @@ struct TypeRules {
 
 /// The parameters that affect only how an index is served, and so can change without a rebuild. Every index
 /// accepts them.
-const SERVING: Params = &[
+const SERVING_PARAMS: Params = &[
     ("mmap.enabled", Allowed::Boolean),
     ("indexoffsetcache.enabled", Allowed::Boolean),
 ];
@@ -113,15 +112,15 @@ const SPARSE_PARAMS: Params = &[
     ),
 ];
 
-const fn kind(
+const fn rules_for(
     index_type: IndexType,
-    fits: fn(&Field) -> bool,
+    accepts_field: fn(&Field) -> bool,
     metrics: &'static [MetricType],
     params: Params,
 ) -> TypeRules {
     TypeRules {
         index_type,
-        fits,
+        accepts_field,
         metrics,
         params,
         required: &[],
@@ -129,16 +128,16 @@ const fn kind(
 }
 
 const TYPE_RULES: &[TypeRules] = &[
-    kind(IndexType::AutoIndex, is_dense_or_int8, DENSE, &[]),
-    kind(IndexType::AutoIndex, is_binary, BINARY, &[]),
-    kind(IndexType::AutoIndex, is_sparse, SPARSE, &[]),
-    kind(IndexType::AutoIndex, is_scalar, &[], &[]),
-    kind(IndexType::Flat, is_dense, DENSE, &[]),
-    kind(IndexType::IvfFlat, is_dense, DENSE, &[NLIST]),
-    kind(IndexType::IvfSq8, is_dense, DENSE, &[NLIST]),
+    rules_for(IndexType::AutoIndex, is_dense_or_int8, DENSE, &[]),
+    rules_for(IndexType::AutoIndex, is_binary, BINARY, &[]),
+    rules_for(IndexType::AutoIndex, is_sparse, SPARSE, &[]),
+    rules_for(IndexType::AutoIndex, is_scalar, &[], &[]),
+    rules_for(IndexType::Flat, is_dense, DENSE, &[]),
+    rules_for(IndexType::IvfFlat, is_dense, DENSE, &[NLIST]),
+    rules_for(IndexType::IvfSq8, is_dense, DENSE, &[NLIST]),
     TypeRules {
         required: &["m"],
-        ..kind(
+        ..rules_for(
             IndexType::IvfPq,
             is_dense,
             DENSE,
@@ -149,7 +148,7 @@ const TYPE_RULES: &[TypeRules] = &[
             ],
         )
     },
-    kind(
+    rules_for(
         IndexType::Hnsw,
         is_dense_or_int8,
         DENSE,
@@ -158,7 +157,7 @@ const TYPE_RULES: &[TypeRules] = &[
             ("efConstruction", Allowed::Integer(1, INT_MAX)),
         ],
     ),
-    kind(
+    rules_for(
         IndexType::DiskAnn,
         is_dense,
         DENSE,
@@ -167,20 +166,20 @@ const TYPE_RULES: &[TypeRules] = &[
             ("search_list_size", Allowed::Integer(1, INT_MAX)),
         ],
     ),
-    kind(
+    rules_for(
         IndexType::Scann,
         is_dense,
         DENSE,
         &[NLIST, ("with_raw_data", Allowed::Boolean)],
     ),
-    kind(IndexType::BinFlat, is_binary, BINARY_FLAT, &[]),
-    kind(IndexType::BinIvfFlat, is_binary, BINARY, &[NLIST]),
-    kind(IndexType::SparseInverted, is_sparse, SPARSE, SPARSE_PARAMS),
-    kind(IndexType::SparseWand, is_sparse, SPARSE, SPARSE_PARAMS),
-    kind(IndexType::Inverted, is_scalar, &[], &[]),
+    rules_for(IndexType::BinFlat, is_binary, BINARY_FLAT, &[]),
+    rules_for(IndexType::BinIvfFlat, is_binary, BINARY, &[NLIST]),
+    rules_for(IndexType::SparseInverted, is_sparse, SPARSE, SPARSE_PARAMS),
+    rules_for(IndexType::SparseWand, is_sparse, SPARSE, SPARSE_PARAMS),
+    rules_for(IndexType::Inverted, is_scalar, &[], &[]),
     TypeRules {
         required: &["json_path", "json_cast_type"],
-        ..kind(
+        ..rules_for(
             IndexType::Inverted,
             is_json,
             &[],
@@ -190,9 +189,9 @@ const TYPE_RULES: &[TypeRules] = &[
             ],
         )
     },
-    kind(IndexType::StlSort, is_number, &[], &[]),
-    kind(IndexType::Trie, is_text, &[], &[]),
-    kind(IndexType::Bitmap, has_few_values, &[], &[]),
+    rules_for(IndexType::StlSort, is_number, &[], &[]),
+    rules_for(IndexType::Trie, is_text, &[], &[]),
+    rules_for(IndexType::Bitmap, has_few_values, &[], &[]),
 ];
 
 fn is_dense(field: &Field) -> bool {
@@ -250,21 +249,21 @@ pub(crate) fn check(
     metric: Option<MetricType>,
     params: &Properties,
 ) -> Result<Option<MetricType>, Rejection> {
-    let kind = TYPE_RULES
+    let rules = TYPE_RULES
         .iter()
-        .find(|kind| kind.index_type == index_type && (kind.fits)(field))
+        .find(|rules| rules.index_type == index_type && (rules.accepts_field)(field))
         .ok_or_else(|| invalid(&field.name, IndexRule::FieldType))?;
-    if metric.is_some_and(|metric| !kind.metrics.contains(&metric)) {
+    if metric.is_some_and(|metric| !rules.metrics.contains(&metric)) {
         return Err(invalid(&field.name, IndexRule::Metric));
     }
     if index_type == IndexType::Scann && !field.dimension.is_multiple_of(2) {
         return Err(invalid(&field.name, IndexRule::OddDimension));
     }
     check_each("params", params, |key| {
-        let known = kind.params.iter().chain(SERVING);
+        let known = rules.params.iter().chain(SERVING_PARAMS);
         find(known, key).ok_or(IndexRule::UnknownParameter)
     })?;
-    if let Some(missing) = kind.required.iter().find(|key| !params.contains_key(**key)) {
+    if let Some(missing) = rules.required.iter().find(|key| !params.contains_key(**key)) {
         return Err(invalid(missing, IndexRule::MissingParameter));
     }
     let subvectors = params
@@ -273,12 +272,12 @@ pub(crate) fn check(
     if subvectors.is_some_and(|subvectors| !field.dimension.is_multiple_of(subvectors)) {
         return Err(invalid("m", IndexRule::Divisor));
     }
-    Ok(metric.or(kind.metrics.first().copied()))
+    Ok(metric.or(rules.metrics.first().copied()))
 }
 
 /// Rejects a change to any parameter that needs a rebuild.
 pub(crate) fn check_change(set: &Properties, remove: &[String]) -> Result<(), Rejection> {
-    let serving = |key: &str| find(SERVING.iter(), key).ok_or(IndexRule::Fixed);
+    let serving = |key: &str| find(SERVING_PARAMS.iter(), key).ok_or(IndexRule::Fixed);
     for key in remove {
         serving(key).map_err(|rule| invalid(key, rule))?;
     }
@@ -289,7 +288,7 @@ pub(crate) fn check_change(set: &Properties, remove: &[String]) -> Result<(), Re
 pub(crate) fn build_params(params: &Properties) -> impl Iterator<Item = (&String, &String)> {
     params
         .iter()
-        .filter(|(key, _)| find(SERVING.iter(), key).is_none())
+        .filter(|(key, _)| find(SERVING_PARAMS.iter(), key).is_none())
 }
 
 fn find<'a>(mut among: impl Iterator<Item = &'a (&'static str, Allowed)>, key: &str) -> Option<Allowed> {
@@ -347,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn every_index_type_has_its_fields_metrics_and_parameters() {
+    fn field_types_and_parameters_are_validated_for_each_index_type() {
         use DataType::{
             Array, BinaryVector, Bool, Double, FloatVector, Int8Vector, Int64, Json, SparseFloatVector,
             VarChar,
@@ -359,7 +358,7 @@ mod tests {
         const UNSUPPORTED: &str =
             "the index is not valid, \"f\": this index type does not support this field";
         let with_metric = |metric: &str| format!("Some({metric})");
-        let named = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
+        let error_for = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
         type Pairs<'a> = &'a [(&'a str, &'a str)];
         let cases: Vec<(DataType, IndexType, Pairs<'_>, String)> = vec![
             (FloatVector, AutoIndex, &[], with_metric("Cosine")),
@@ -387,13 +386,13 @@ mod tests {
                 FloatVector,
                 IvfPq,
                 &[],
-                named("m", "an index of this type needs this parameter"),
+                error_for("m", "an index of this type needs this parameter"),
             ),
             (
                 FloatVector,
                 IvfPq,
                 &[("m", "3")],
-                named("m", "it must divide the dimension of the vector"),
+                error_for("m", "it must divide the dimension of the vector"),
             ),
             (
                 FloatVector,
@@ -411,7 +410,7 @@ mod tests {
                 FloatVector,
                 Hnsw,
                 &[("m", "16")],
-                named("m", "an index of this type has no such parameter"),
+                error_for("m", "an index of this type has no such parameter"),
             ),
             (
                 FloatVector,
@@ -453,7 +452,7 @@ mod tests {
                 SparseFloatVector,
                 SparseInverted,
                 &[("inverted_index_algo", "x")],
-                named(
+                error_for(
                     "params.inverted_index_algo",
                     "it must be DAAT_MAXSCORE, DAAT_WAND or TAAT_NAIVE",
                 ),
@@ -472,7 +471,7 @@ mod tests {
                 Json,
                 Inverted,
                 &[],
-                named("json_path", "an index of this type needs this parameter"),
+                error_for("json_path", "an index of this type needs this parameter"),
             ),
             (
                 Json,

@@ -28,6 +28,7 @@ pub(crate) struct QueryAudit {
     transfer_targets: BTreeSet<String>,
 }
 
+/// The error that `what`, identified by `id` (or by a count), contradicts the rest of the state.
 fn inconsistent<T>(what: &'static str, id: u64) -> Result<T, Inconsistency> {
     Err(Inconsistency::Object { what, id })
 }
@@ -57,7 +58,6 @@ impl QueryAudit {
         Some(())
     }
 
-    /// Checks the recorded rows against the rest of the state.
     pub(crate) fn check(&self, rows: &impl Rows, counters: &Counters) -> Result<(), Inconsistency> {
         self.check_groups(counters)?;
         for load in self.loads.values() {
@@ -123,16 +123,17 @@ impl QueryAudit {
             let work_state = work::work_state(rows, segment_work(*collection, *replica, *segment));
             let is_wanted = work_state.is_some_and(|work_state| !work_state.retired);
             let is_sorted = handoff.together.is_sorted() && handoff.replaced.is_sorted();
-            let is_shared = handoff.together.iter().all(|id| {
+            // All outputs of one compaction (`together`) must store the same handoff.
+            let group_agrees = handoff.together.iter().all(|id| {
                 let handoff_key = (*collection, (*replica, *id));
                 let at = self
                     .handoffs
                     .binary_search_by_key(&handoff_key, |(handoff_key, _)| *handoff_key);
                 at.is_ok_and(|at| self.handoffs[at].1 == *handoff)
             });
-            let is_well_formed = handoff.waits() == handoff.together.contains(segment)
-                && handoff.waits() != handoff.together.is_empty();
-            if !is_wanted || !is_sorted || !is_shared || !is_well_formed {
+            let is_well_formed = handoff.awaits_swap() == handoff.together.contains(segment)
+                && handoff.awaits_swap() != handoff.together.is_empty();
+            if !is_wanted || !is_sorted || !group_agrees || !is_well_formed {
                 return inconsistent("the handoff of segment", segment.0);
             }
         }
@@ -145,7 +146,7 @@ impl QueryAudit {
     fn check_segments(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
         let jobs: BTreeSet<_> = job::all(rows)
             .filter(|job| matches!(job.kind, JobKind::LoadReplicas | JobKind::ReleaseReplicas))
-            .map(|job| (job.collection, QueryReplicaId(job.part)))
+            .map(|job| (job.collection, QueryReplicaId(job.target_id)))
             .collect();
         let partition_exists =
             |segment: &Segment| partition::get(rows, segment.collection, segment.partition).is_some();

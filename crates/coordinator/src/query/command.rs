@@ -5,7 +5,7 @@ use quorate_format::v1::query_command::Command as StoredCommand;
 use quorate_format::v1::query_reply::Reply as StoredReply;
 use quorate_state::{stored_enum, stored_messages};
 
-/// A change to what is loaded, or where.
+/// A change to which collections are loaded, or to the resource groups that serve them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueryCommand {
     /// Loads a collection or some of its partitions, or changes the number of its replicas or their resource
@@ -36,10 +36,10 @@ pub enum QueryCommand {
 
 /// The result of a [`QueryCommand`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum QueryReply {
     /// The collection is being loaded, or already was.
     Loaded {
-        /// The number of replicas now.
         replicas: u32,
     },
     /// The collection or partitions are being released.
@@ -47,20 +47,14 @@ pub enum QueryReply {
         /// Whether any of them was loaded.
         existed: bool,
     },
-    /// The group was created.
     ResourceGroupCreated,
-    /// The group no longer exists.
     ResourceGroupDropped {
-        /// Whether it existed before.
         existed: bool,
     },
-    /// The node is in the group.
     NodeTransferred,
     /// The replicas are in the group. Its nodes load them before the old nodes release them.
     ReplicasTransferred,
-    /// The rebalancing setting was applied.
     BalancePaused {
-        /// Whether rebalancing is paused.
         paused: bool,
     },
 }
@@ -84,9 +78,9 @@ stored_messages! {
         collection: String,
         /// Empty means all partitions, including future ones.
         partitions: Vec<String>,
-        /// The number of replicas. 0 keeps the current number; a new load gets one per group, at least one.
+        /// The number of replicas. 0 means unchanged or, for a new load, one per group (at least one).
         replicas: u32,
-        /// Assigned to the replicas in turn. Empty keeps the replicas where they are.
+        /// The groups, which are assigned to the replicas round-robin. If empty, replicas keep their groups.
         resource_groups: Vec<String>,
     }
     /// Releases the named partitions, or the whole collection if none is named.

@@ -36,7 +36,6 @@ pub struct ResourceGroup {
     pub created_at: LogTime,
 }
 
-/// The group that a node was transferred to.
 pub(crate) struct NodeGroup {
     pub(crate) resource_group: String,
 }
@@ -67,7 +66,7 @@ fn insert(txn: &mut Txn<'_>, name: &str) {
     GROUPS.put(txn, name, &group);
 }
 
-/// Creates the default group, when the cluster reaches the feature level of assignments.
+/// Creates the default group, when a cluster upgrade enables work assignment.
 pub(crate) fn create_default(txn: &mut Txn<'_>) {
     insert(txn, DEFAULT_RESOURCE_GROUP);
 }
@@ -129,13 +128,8 @@ pub(crate) fn transfer_node(txn: &mut Txn<'_>, command: &TransferNode) -> Result
     if !NODES.has(txn, key) && transferred(txn).count() >= TRANSFERRED_NODES_MAX {
         return Err(Rejection::TransferredNodeLimit);
     }
-    NODES.put(
-        txn,
-        key,
-        &NodeGroup {
-            resource_group: group,
-        },
-    );
+    let resource_group = group;
+    NODES.put(txn, key, &NodeGroup { resource_group });
     Ok(QueryReply::NodeTransferred)
 }
 
@@ -155,12 +149,11 @@ pub(crate) fn find(rows: &impl Rows, name: &str) -> Result<String, Rejection> {
 pub(crate) fn add_replica_count(txn: &mut Txn<'_>, name: &str, replicas: i64) {
     let mut group = GROUPS
         .get(txn, name)
-        .expect("a group stays while it has replicas");
+        .expect("a group with replicas cannot be dropped");
     group.replicas = group.replicas.wrapping_add_signed(replicas);
     GROUPS.put(txn, name, &group);
 }
 
-/// A group by its name. An empty name means the default group.
 pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<ResourceGroup, Rejection> {
     let name = or_default(name);
     GROUPS
@@ -170,21 +163,18 @@ pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<ResourceGroup, Re
         })
 }
 
-/// All groups, in name order.
 pub(crate) fn groups<R: Rows>(rows: &R) -> impl Iterator<Item = ResourceGroup> + use<'_, R> {
     GROUPS.scan(rows, GROUPS.start(), None).map(|(_, group)| group)
 }
 
 /// The group of a worker: the group that it was transferred to, or else the group that it declares.
 pub(crate) fn group_of(rows: &impl Rows, worker: &Worker) -> String {
-    let named = || {
-        let named = &worker.resource_group;
-        GROUPS.has(rows, named).then(|| named.clone())
-    };
+    let declared = &worker.resource_group;
+    let declared_if_exists = || GROUPS.has(rows, declared).then(|| declared.clone());
     NODES
         .get(rows, (worker.kind, &worker.name))
         .map(|group| group.resource_group)
-        .or_else(named)
+        .or_else(declared_if_exists)
         .unwrap_or_else(|| DEFAULT_RESOURCE_GROUP.to_owned())
 }
 
@@ -201,7 +191,6 @@ pub(crate) fn balance(rows: &impl Rows) -> Balance {
     BALANCE.get(rows, ()).unwrap_or_default()
 }
 
-/// The transferred nodes, with the names of their groups.
 fn transferred<R: Rows>(rows: &R) -> impl Iterator<Item = (ScopedName<WorkerKind>, String)> + use<'_, R> {
     NODES.scan(rows, NODES.start(), None).map(|(key, group)| {
         let node = <ScopedName<WorkerKind> as Key>::read(&key[1..]).expect("a stored row decodes");
@@ -213,7 +202,6 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ResourceGroup> {
     GROUPS.decode(key, value)
 }
 
-/// Decodes the group name in a transferred node's row.
 pub(crate) fn read_node(key: &[u8], value: &[u8]) -> Option<String> {
     Some(NODES.decode(key, value)?.resource_group)
 }

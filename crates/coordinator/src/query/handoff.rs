@@ -1,5 +1,6 @@
 //! Keeps all data searchable without interruption while segments are flushed, compacted and dropped.
-//! [`super`] describes the design.
+//! A compaction's outputs wait until all of them are loaded, and are then swapped for its inputs. A work
+//! item asks a query node to serve a segment; retiring the item makes the node release the segment.
 
 use quorate_state::{Rows, Table, TableTag, feature};
 use quorate_types::limits::REPLACED_SEGMENTS_MAX;
@@ -13,7 +14,7 @@ use crate::work;
 use crate::work::item::Work;
 use crate::work::served::LiveEpochs;
 
-/// The size of a vector of 128 floats.
+/// This many bytes (one vector of 128 floats) add 1 to the weight of a segment.
 const BYTES_PER_WEIGHT: u64 = 512;
 
 const HANDOFFS: Table<(CollectionId, (QueryReplicaId, SegmentId)), Handoff> = Table::new(TableTag::Handoff);
@@ -32,8 +33,8 @@ pub(crate) struct Handoff {
 }
 
 impl Handoff {
-    /// Whether other segments are searched in place of this one.
-    pub(crate) fn waits(&self) -> bool {
+    /// Whether this segment is a compaction output that is not searched until it is swapped for its inputs.
+    pub(crate) fn awaits_swap(&self) -> bool {
         !self.replaced.is_empty()
     }
 }
@@ -55,11 +56,9 @@ pub(crate) fn channel_work(collection: CollectionId, replica: QueryReplicaId, sh
     }
 }
 
-/// The weight of a segment on a query node. Each row counts 1, because it is looked up and filtered whatever
-/// its size. Each [`BYTES_PER_WEIGHT`] bytes count 1 more, because they are kept in memory and compared.
-///
-/// A segment loaded below [`feature::SEGMENT_SIZES`] keeps its row count as its weight until it is reloaded.
-/// The two measures are close enough to be added.
+/// The load that a segment puts on a query node: `rows + bytes / BYTES_PER_WEIGHT`, for the costs of lookups
+/// and of memory. A segment loaded before the cluster reached [`feature::SEGMENT_SIZES`] weighs only `rows`
+/// until it is reloaded. Old and new weights are close enough to be summed on one node.
 fn weight(txn: &Txn<'_>, segment: &Segment) -> u64 {
     let by_size = if txn.counters.feature_level >= feature::SEGMENT_SIZES {
         segment.bytes / BYTES_PER_WEIGHT
@@ -90,7 +89,6 @@ pub(crate) fn stop_serving(
     }
 }
 
-/// Updates the served segments after a segment event.
 pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
     match event {
         SegmentEvent::Flushed(segment) => on_flushed(txn, segment),
@@ -101,7 +99,7 @@ pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
 }
 
 /// Starts loading a flushed segment in every replica that serves its partition. The shard leader serves it
-/// until then. A later shard leader is notified of the segment, and leads only once it can serve it too.
+/// until then. If the shard leader changes, the new one starts leading only once it can serve these rows.
 fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
     let load = load::get(txn, segment.collection);
     let Some(load) = load.filter(|load| load.partitions.has(segment.partition)) else {
@@ -121,7 +119,7 @@ fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
         work::retire(txn, segment_work(collection, replica, id));
         if let Some(mut handoff) = remove_handoff(txn, collection, replica, id) {
             handoff.together.retain(|other| *other != id);
-            put(txn, collection, replica, &handoff);
+            put_or_swap(txn, collection, replica, &handoff);
         }
     }
 }
@@ -162,7 +160,6 @@ fn is_wanted(rows: &impl Rows, work: Work) -> bool {
     work::work_state(rows, work).is_some_and(|work_state| !work_state.retired)
 }
 
-/// Handles a compaction of segments in one partition.
 fn on_compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
     let Some(first) = inputs.first() else {
         return;
@@ -192,7 +189,7 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
     let mut all_inputs_served = true;
     for input in inputs.iter().map(|input| input.id) {
         let known = get(txn, collection, replica, input);
-        if known.is_some_and(|known| known.waits())
+        if known.is_some_and(|known| known.awaits_swap())
             && let Some(older) = remove_handoff(txn, collection, replica, input)
         {
             handoff.together.extend(older.together);
@@ -215,7 +212,7 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
     handoff.together.sort_unstable();
     handoff.replaced.sort_unstable();
     if all_inputs_served {
-        put(txn, collection, replica, &handoff);
+        put_or_swap(txn, collection, replica, &handoff);
     } else {
         retire_replaced(txn, collection, replica, &handoff.replaced);
     }
@@ -272,7 +269,7 @@ pub(crate) fn is_covered(
             .is_some();
         is_held || (has_leader && is_served_by_leader(rows, collection, replica, *id))
     };
-    if handoff.waits() {
+    if handoff.awaits_swap() {
         handoff.replaced.iter().all(&mut is_served)
     } else {
         has_leader
@@ -286,11 +283,11 @@ fn is_served_by_leader(
     replica: QueryReplicaId,
     segment: SegmentId,
 ) -> bool {
-    get(rows, collection, replica, segment).is_some_and(|handoff| !handoff.waits())
+    get(rows, collection, replica, segment).is_some_and(|handoff| !handoff.awaits_swap())
 }
 
-/// Whether the wait can end: all new segments are loaded, none of the replaced ones is served anyway, or
-/// there are too many to track.
+/// Whether the swap can happen now: all new segments are loaded, or none of the replaced segments is being
+/// served, or the handoff lists too many segments to track.
 fn can_stop_waiting(
     txn: &Txn<'_>,
     collection: CollectionId,
@@ -323,7 +320,7 @@ fn remove_handoff(
 }
 
 /// Writes a handoff. If the wait can already end, retires the replaced segments instead.
-fn put(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, handoff: &Handoff) {
+fn put_or_swap(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, handoff: &Handoff) {
     if can_stop_waiting(txn, collection, replica, handoff) {
         retire_replaced(txn, collection, replica, &handoff.replaced);
         return;
@@ -333,7 +330,6 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, han
     }
 }
 
-/// Stops serving the replaced segments.
 fn retire_replaced(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -360,9 +356,8 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Handoff> {
     HANDOFFS.decode(key, value)
 }
 
-/// Whether other segments are searched in place of a stored handoff's segment; `None` if it does not decode.
-pub(crate) fn waits(key: &[u8], value: &[u8]) -> Option<bool> {
-    read(key, value).map(|handoff| handoff.waits())
+pub(crate) fn decode_awaits_swap(key: &[u8], value: &[u8]) -> Option<bool> {
+    read(key, value).map(|handoff| handoff.awaits_swap())
 }
 
 #[cfg(test)]
@@ -378,11 +373,23 @@ mod tests {
     fn segment_weight_counts_rows_and_bytes() {
         let cases = [
             ("empty segment", feature::SEGMENT_SIZES, 0, 0, 0),
-            ("128 floats", feature::SEGMENT_SIZES, 1_000, 512_000, 2_000),
-            ("small rows", feature::SEGMENT_SIZES, 1_000, 8_000, 1_015),
-            ("huge", feature::SEGMENT_SIZES, u64::MAX, u64::MAX, u64::MAX),
             (
-                "below the feature level of sizes",
+                "rows of 128 floats",
+                feature::SEGMENT_SIZES,
+                1_000,
+                512_000,
+                2_000,
+            ),
+            ("small rows", feature::SEGMENT_SIZES, 1_000, 8_000, 1_015),
+            (
+                "the sum saturates",
+                feature::SEGMENT_SIZES,
+                u64::MAX,
+                u64::MAX,
+                u64::MAX,
+            ),
+            (
+                "bytes are ignored at an older feature level",
                 feature::WORK,
                 1_000,
                 512_000,

@@ -1,8 +1,8 @@
-//! Loads: which partitions of a collection are served, in how many replicas, and in which resource groups.
+//! Stores the [`Load`] of each loaded collection: its served partitions, its replicas and their groups.
 //!
 //! As in Milvus (`internal/querycoordv2/{services.go,job/job_load.go,job/job_release.go}`), loading a loaded
 //! collection is not an error, and may change its number of replicas. Releasing its last partition releases
-//! the collection. Releasing what is not loaded is not an error.
+//! the collection. Releasing a collection or partition that is not loaded is not an error.
 
 use quorate_state::{Rows, Table, TableTag, truncated};
 use quorate_types::LogTime;
@@ -16,10 +16,9 @@ pub(crate) const LOADS: Table<CollectionId, Load> = Table::new(TableTag::Load);
 
 /// A collection that is loaded, wholly or in part.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Load {
-    /// The collection.
     pub collection: CollectionId,
-    /// The loaded partitions.
     pub partitions: LoadedPartitions,
     /// The replicas, in id order. Never empty.
     pub replicas: Vec<QueryReplica>,
@@ -43,19 +42,17 @@ impl Load {
     }
 }
 
-/// The load of a collection; `None` if it is not loaded.
 pub(crate) fn get(rows: &impl Rows, collection: CollectionId) -> Option<Load> {
     LOADS.get(rows, collection)
 }
 
-/// Like [`get`], but a collection that is not loaded is a rejection.
+/// Like [`get`], but fails if the collection is not loaded.
 pub(crate) fn loaded(rows: &impl Rows, collection: &Collection) -> Result<Load, Rejection> {
     get(rows, collection.id).ok_or_else(|| Rejection::CollectionNotLoaded {
         collection: truncated(&collection.name),
     })
 }
 
-/// The loads after `after`, in order of collection id.
 pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator<Item = Load> + use<'_, R> {
     let after = LOADS.key(after);
     LOADS

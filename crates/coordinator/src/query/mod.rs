@@ -1,9 +1,10 @@
 //! The query coordinator: which collections are served, in how many replicas, and by which groups of nodes.
 //!
 //! Each replica of a loaded collection has one work item for leading each shard, and one for serving each
-//! flushed segment. Flushes, compactions, drops and finished indexes update these in their own transaction.
-//! Loading and releasing return at once. A background job then reconciles each segment with the load, so a
-//! segment that changes meanwhile ends up correct in either order.
+//! flushed segment. Flushes, compactions, drops and finished indexes update these items in the same
+//! transaction. Loading and releasing return at once. A background job then creates or retires the item of
+//! each segment, with the same result whether a concurrent change to that segment comes before or after the
+//! job's step.
 //!
 //! Rows stay served while segments change. The shard leader, which received the rows of a flushed segment,
 //! serves them until a node has loaded it. In each replica, the inputs of a compaction are served until all

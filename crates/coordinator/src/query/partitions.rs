@@ -25,7 +25,6 @@ impl LoadedPartitions {
         matches!(self, Self::AllBut(ids) if ids.is_empty())
     }
 
-    /// Loads a partition, or releases it.
     pub(crate) fn set(&mut self, partition: PartitionId, loaded: bool) {
         let (ids, should_list) = match self {
             Self::AllBut(ids) => (ids, !loaded),
@@ -38,7 +37,6 @@ impl LoadedPartitions {
         }
     }
 
-    /// Removes the id of a dropped partition.
     pub(crate) fn remove_dropped(&mut self, partition: PartitionId) {
         let (Self::AllBut(ids) | Self::Only(ids)) = self;
         ids.retain(|id| *id != partition);

@@ -1,5 +1,5 @@
-//! Load progress, and the nodes that serve each shard and segment. Both are computed on demand from the
-//! reports of live workers.
+//! Computes the loading progress of a collection, and the nodes that serve each shard and segment, on
+//! demand from the reports of live workers.
 
 use std::collections::BTreeMap;
 
@@ -17,22 +17,22 @@ use crate::work::served::LiveEpochs;
 
 /// How many shards or segments should be served, and how many are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Served {
+pub struct ServedCount {
     /// The number that should be served, counted once for each replica.
     pub wanted: u64,
     /// The number that are served.
     pub served: u64,
 }
 
-impl Served {
+impl ServedCount {
     fn count(&mut self, is_served: bool) {
         self.wanted += 1;
         self.served += u64::from(is_served);
     }
 
-    /// The sum of both counts.
+    /// Adds two counts, field by field.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn plus(self, other: Self) -> Self {
         Self {
             wanted: self.wanted + other.wanted,
             served: self.served + other.served,
@@ -48,32 +48,32 @@ impl Served {
     }
 }
 
-/// The load progress of a collection. A segment counts as served if its rows are served elsewhere until it is
-/// loaded.
+/// The load progress of a collection. A segment that is still loading counts as served if the shard leader
+/// or the inputs of its compaction serve its rows meanwhile.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadProgress {
     /// The shards, which are served if they have a leader.
-    pub shards: Served,
+    pub shards: ServedCount,
     /// The flushed segments of each partition. Partitions without any are omitted.
-    pub partitions: BTreeMap<PartitionId, Served>,
+    pub partitions: BTreeMap<PartitionId, ServedCount>,
 }
 
 impl LoadProgress {
     /// The totals over shards and segments.
-    pub fn all(&self) -> Served {
-        self.shards.and(self.segments())
+    pub fn all(&self) -> ServedCount {
+        self.shards.plus(self.segments())
     }
 
     /// The totals over all segments.
-    pub fn segments(&self) -> Served {
+    pub fn segments(&self) -> ServedCount {
         self.partitions
             .values()
             .copied()
-            .fold(Served::default(), Served::and)
+            .fold(ServedCount::default(), ServedCount::plus)
     }
 
     /// The totals over the segments of a partition.
-    pub fn segments_of(&self, partition: PartitionId) -> Served {
+    pub fn segments_of(&self, partition: PartitionId) -> ServedCount {
         self.partitions.get(&partition).copied().unwrap_or_default()
     }
 }
@@ -91,12 +91,11 @@ pub struct ShardLeader {
 
 /// A segment of a replica, and the node that serves it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct ServedSegment {
-    /// The segment.
     pub segment: SegmentId,
     /// The number of rows; 0 if the segment is purged and a node has yet to release it.
     pub rows: u64,
-    /// Whether a node serves it.
     pub is_served: bool,
     /// Whether it is being released.
     pub is_leaving: bool,
@@ -173,7 +172,6 @@ pub(crate) fn nodes(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryRep
         .collect()
 }
 
-/// Lists the segments of a replica in id order.
 pub(crate) fn segments(
     rows: &impl Rows,
     collection: CollectionId,

@@ -1,4 +1,5 @@
-//! The stored form of loads, handoffs and resource groups.
+//! The protobuf encoding of loaded collections, resource groups and handoffs. A handoff (stored as
+//! `ArrivalRow`) records where a new segment's rows are served until a query node has loaded it.
 
 use prost::Message;
 use quorate_format::v1;

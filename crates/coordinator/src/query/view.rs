@@ -1,10 +1,9 @@
-//! The view of a shard: where its leader searches each segment.
+//! Computes the view of a shard, which tells its shard leader where to search each segment.
 //!
 //! In every state, the segments that have a [`SegmentLocation`] contain each row of a loaded partition
 //! exactly once. So a search of all these locations misses no row and counts none twice. Views are not
 //! stored: a location is derived from the segment, its assignment and its handoff (where its rows are served
-//! until it is loaded). [`crate::WorkerUpdate`]
-//! decides which leaders are notified.
+//! until it is loaded). A [`crate::WorkerUpdate`] notifies the shard leaders when a location changes.
 
 use quorate_state::Rows;
 
@@ -20,14 +19,12 @@ use crate::work::item::Work;
 
 /// A segment in the view of a shard leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct ShardSegment {
-    /// The segment.
     pub segment: SegmentId,
-    /// The partition of its rows.
     pub partition: PartitionId,
     /// The number of rows; 0 while the segment is open, which means not yet flushed.
     pub rows: u64,
-    /// Where it is searched.
     pub location: SegmentLocation,
 }
 
@@ -51,12 +48,12 @@ fn location(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment) -> Opt
     }
     let work = segment_work(segment.collection, replica, segment.id);
     let Some(work_state) = work::work_state(rows, work).filter(|work_state| !work_state.retired) else {
-        // A load creates its assignments in steps, and the shard can have a leader before the last step.
-        // Leaving the remaining segments out would make its searches look complete.
+        // A background job creates the work items, and the shard can have a leader before the job is done.
+        // Report the remaining segments as unavailable, or searches that miss them would look complete.
         return is_to_be_loaded(rows, replica, segment).then_some(SegmentLocation::Unavailable);
     };
     let handoff = handoff::get(rows, segment.collection, replica, segment.id);
-    if handoff.as_ref().is_some_and(|handoff| handoff.waits()) {
+    if handoff.as_ref().is_some_and(|handoff| handoff.awaits_swap()) {
         return None;
     }
     let confirmed_holder = work_state
@@ -85,7 +82,6 @@ fn to_shard_segment(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment
     })
 }
 
-/// One segment in the view of a replica.
 pub(crate) fn find(
     rows: &impl Rows,
     collection: CollectionId,
@@ -135,7 +131,7 @@ pub(crate) fn leaders(rows: &impl Rows, shard: Work) -> Vec<WorkerId> {
     workers.into_iter().flatten().flatten().collect()
 }
 
-/// The shard of a replica that a segment belongs to.
+/// The work item for leading the segment's shard in this replica.
 pub(crate) fn shard_of(
     rows: &impl Rows,
     collection: CollectionId,

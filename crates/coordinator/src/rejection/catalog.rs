@@ -96,7 +96,7 @@ codes! {
 
 codes! {
     /// Why a partition cannot be created or dropped.
-    FixedPartition {
+    PartitionProtection {
         Default = 1 => "the default partition cannot be dropped",
         PartitionKey = 2 => "the partitions of a collection with a partition key cannot be created or dropped by hand",
     }

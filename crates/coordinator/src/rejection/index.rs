@@ -3,7 +3,7 @@
 use quorate_state::codes;
 
 codes! {
-    /// Why an index definition is invalid.
+    /// Why an index definition is invalid. The message follows the name of the offending field or parameter.
     IndexRule {
         NoField = 1 => "the collection has no such field",
         FieldType = 2 => "this index type does not support this field",

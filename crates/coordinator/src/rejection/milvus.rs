@@ -4,7 +4,7 @@ use super::CoordinatorRejection;
 use super::catalog::{AliasConflict, NameKind};
 
 impl CoordinatorRejection {
-    /// The code that Milvus uses for this meaning (`pkg/util/merr/errors.go`); 0 when it has none.
+    /// The code that Milvus uses for the same error (`pkg/util/merr/errors.go`); 0 when it has none.
     pub fn milvus_code(&self) -> u32 {
         match self {
             Self::CollectionNotFound { .. } | Self::CollectionIdNotFound { .. } => 100,
@@ -49,7 +49,7 @@ impl CoordinatorRejection {
             | Self::DatabaseIsDefault
             | Self::CollectionAliasConflict { .. }
             | Self::PartitionLimit { .. }
-            | Self::PartitionFixed { .. }
+            | Self::PartitionProtected { .. }
             | Self::AliasLimit { .. }
             | Self::SessionNotFound { .. }
             | Self::SessionFenced { .. }
@@ -58,10 +58,10 @@ impl CoordinatorRejection {
             | Self::ResourceGroupNotEmpty { .. }
             | Self::ResourceGroupIsDefault
             | Self::TransferredNodeLimit
-            | Self::ChannelNotHeld { .. }
+            | Self::ChannelNotAssigned { .. }
             | Self::SegmentState { .. }
-            | Self::SegmentAssigned { .. }
-            | Self::SegmentBehind { .. }
+            | Self::SegmentHasAllocations { .. }
+            | Self::SegmentCheckpointStale { .. }
             | Self::SegmentChanged { .. }
             | Self::SegmentExists { .. }
             | Self::SegmentBinlogLimit { .. } => 0,

@@ -1,8 +1,7 @@
 //! Why the coordinator rejects a command or a read.
 //!
 //! There is one variant for each reason in `error.proto`, to which the server maps them. Names are truncated,
-//! so that an oversized one is not stored in a cached result. Each domain's detailed rules have their own
-//! file.
+//! because a rejection is stored in the replicated state to answer retries of its request.
 
 pub(crate) mod catalog;
 pub(crate) mod index;
@@ -18,7 +17,7 @@ use quorate_types::{Epoch, LogTime};
 
 use crate::object_id::{CollectionId, LeaseId, QueryReplicaId, SegmentId, WorkerId};
 use crate::segment_state::SegmentState;
-use catalog::{AliasConflict, FixedPartition, NameKind, NameRule, SchemaRule};
+use catalog::{AliasConflict, NameKind, NameRule, PartitionProtection, SchemaRule};
 use index::{IndexConflict, IndexRule};
 
 /// Why a command or a read was rejected.
@@ -34,7 +33,7 @@ pub enum CoordinatorRejection {
         rule: NameRule,
     },
     /// `field` is empty when the rule is about the schema as a whole.
-    #[error("the schema is not valid{}: {rule}{}", of_field(field), rule.limits())]
+    #[error("the schema is not valid{}: {rule}{}", field_suffix(field), rule.limits())]
     InvalidSchema { field: String, rule: SchemaRule },
     #[error("there is no database {name:?}")]
     DatabaseNotFound { name: String },
@@ -67,12 +66,11 @@ pub enum CoordinatorRejection {
     )]
     PartitionLimit { collection: String },
     #[error("partition {name:?} of collection {collection:?}: {why}")]
-    PartitionFixed {
+    PartitionProtected {
         collection: String,
         name: String,
-        why: FixedPartition,
+        why: PartitionProtection,
     },
-    /// The limit on shards times partitions.
     #[error(
         "the sum of shards times partitions over all collections would exceed the limit of \
          {GENERAL_CAPACITY_MAX}; drop some first or use fewer"
@@ -149,7 +147,7 @@ pub enum CoordinatorRejection {
         "the worker is not assigned the channel of shard {shard} of collection {collection}; stop consuming \
          it"
     )]
-    ChannelNotHeld { collection: CollectionId, shard: u32 },
+    ChannelNotAssigned { collection: CollectionId, shard: u32 },
     #[error("segment {segment} is {is}, so it cannot become {wanted}")]
     SegmentState {
         segment: SegmentId,
@@ -160,12 +158,12 @@ pub enum CoordinatorRejection {
         "segment {segment} has row allocations that are valid until {until} (Unix time in milliseconds); \
          flush it after that"
     )]
-    SegmentAssigned { segment: SegmentId, until: LogTime },
+    SegmentHasAllocations { segment: SegmentId, until: LogTime },
     #[error(
         "segment {segment} already has all rows up to timestamp {checkpoint}; continue after that \
          timestamp, and never add rows to a flushed segment"
     )]
-    SegmentBehind { segment: SegmentId, checkpoint: u64 },
+    SegmentCheckpointStale { segment: SegmentId, checkpoint: u64 },
     #[error(
         "segment {segment} has changed since the compaction read it, or no longer exists; plan the \
          compaction again"
@@ -188,7 +186,7 @@ pub enum CoordinatorRejection {
     },
 }
 
-fn of_field(field: &str) -> String {
+fn field_suffix(field: &str) -> String {
     if field.is_empty() {
         String::new()
     } else {
@@ -212,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_say_what_to_do() {
+    fn rejections_have_the_expected_messages_and_milvus_codes() {
         let cases: &[(CoordinatorRejection, u32, &str)] = &[
             (
                 CoordinatorRejection::InvalidName {
@@ -266,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_have_one_number_each() {
+    fn rule_numbers_round_trip_and_unknown_numbers_are_rejected() {
         for rule in SchemaRule::ALL {
             assert_eq!(SchemaRule::from_number(rule.number()), Some(*rule));
         }

@@ -1,4 +1,5 @@
-//! The commands of role elections, and their result.
+//! The commands of role elections, and their result. A role is an external service with one active host, the
+//! holder, which is elected from its candidates. A grant is one holder's tenure, named by a fencing token.
 
 use bytes::Bytes;
 use quorate_format::v1;
@@ -8,25 +9,28 @@ stored_messages! {
     /// A candidate's periodic report.
     RoleHeartbeat {
         role: String,
-        /// The candidate's id.
+        /// The id of the candidate process.
         candidate: Bytes,
         name: String,
         priority: u32,
         ttl_ms: u64,
         /// How long the candidate waits before it preempts a lower-priority holder; `None` for never.
         preempt_after_ms: Option<u64>,
+        /// Whether the candidate is ready to hold the role.
         eligible: bool,
+        /// Rises with each heartbeat, so that late ones can be ignored.
         sequence: u64,
         /// The fencing token of a grant that the candidate has given up, or 0.
         released: u64,
         /// The candidate has stopped, and withdraws.
         resign: bool,
-        /// The id of the proposer's cluster.
+        /// The cluster id of the replica that proposed this heartbeat. It changes when a backup is restored.
         cluster: Bytes,
-        /// How long the proposer has been running in that cluster, by its monotonic clock.
+        /// How long that replica has been running in that cluster, by its monotonic clock.
         uptime_ms: u64,
     }
-    /// Asks the holder of `token` (0 for the current one) to stop. An empty `to` selects the best standby.
+    /// Asks the holder of `token` (0 for the current one) to stop, and hand over to the candidate named `to`
+    /// (empty for the best standby). With `revoke`, its heartbeats also stop renewing its grant.
     TransferRole { role: String, token: u64, to: String, revoke: bool }
     /// Expires a candidate, unless it has sent a heartbeat after `sequence`.
     ExpireRoleCandidate { role: String, candidate: Bytes, sequence: u64 }

@@ -1,8 +1,8 @@
-//! Role elections: at most one of a role's candidates holds it. `docs/safety.md` has the argument.
+//! Elects at most one holder among the candidate hosts of a role (an external service); see `docs/safety.md`.
 //!
 //! A grant (one candidate's tenure, identified by a fencing token) ends only when its holder releases it, or
-//! when the leader expires the holder by its monotonic clock. Log time decides only which candidate comes
-//! next and when to preempt, so a wrong wall clock cannot cause two holders.
+//! when the leader expires the holder by its monotonic clock. Log time (the wall clock in log entries)
+//! decides only which candidate comes next and when to preempt, so a wrong clock cannot cause two holders.
 
 #[cfg(test)]
 mod tests;
@@ -19,8 +19,7 @@ use super::row::{COUNTERS, ElectedRole, ROLES, RoleCandidate, RoleCounters, Role
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::txn::Txn;
 
-/// How long a vacant role is reserved for each higher-ranked candidate. A dead standby delays the grant by
-/// this much.
+/// Before it gets a vacant role, a candidate waits this long for each standby that ranks above it.
 const RESERVATION_MS: u64 = 500;
 /// Fencing tokens follow log time up to this value, so that they stay exact in JSON and cannot overflow.
 const TOKEN_TIME_MAX: u64 = 1 << 52;
@@ -37,6 +36,7 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
     let mut role = get(txn, &heartbeat.role).unwrap_or_else(|| ElectedRole::new(&heartbeat.role));
     let mut counters = counters(txn);
     if heartbeat.uptime_ms >= role_expiry_ms(ROLE_TTL_MS_MAX) {
+        // This cluster has run long enough for every grant from before a restore to have expired.
         counters.cluster = heartbeat.cluster.clone();
     }
     role.holder
@@ -123,8 +123,8 @@ fn update(candidate: &mut RoleCandidate, heartbeat: &RoleHeartbeat, now_ms: u64)
     };
 }
 
-/// Whether all grants of an earlier cluster have expired. After a restore or a recovery, the state may lack
-/// some of them.
+/// Whether all grants of an earlier cluster have expired. After a restore or a recovery, the cluster has a
+/// new id, and its state may lack grants that their holders still rely on.
 fn earlier_grants_have_expired(counters: &RoleCounters, heartbeat: &RoleHeartbeat) -> bool {
     if counters.cluster.is_empty() {
         // Probably a new cluster, which should not wait for the longest possible TTL.

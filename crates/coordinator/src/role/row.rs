@@ -1,4 +1,5 @@
-//! The rows of role elections.
+//! The stored state of role elections. A role is an external service with one active host, the holder, which
+//! is elected from its candidates. A grant is one holder's tenure, identified by a fencing token.
 
 use std::cmp::Reverse;
 
@@ -21,7 +22,7 @@ pub struct ElectedRole {
     pub candidates: Vec<RoleCandidate>,
     /// `None` while the role is vacant.
     pub holder: Option<RoleHolder>,
-    /// The id of the candidate that comes first at the next grant; empty for none.
+    /// The id of the candidate that is preferred as the next holder; empty for none.
     pub successor: Bytes,
     /// When an eligible candidate first asked for the vacant role.
     pub(crate) contested_since_ms: Option<u64>,
@@ -53,7 +54,8 @@ pub(crate) struct RoleCounters {
     pub(crate) last_token: u64,
     /// Rises whenever any role's holder changes or is asked to stop.
     pub(crate) holder_changes: u64,
-    /// The id of the last cluster that has run until all grants from before a restore expired; may be empty.
+    /// A restore changes the cluster id. The new id is recorded here once the cluster has run long enough for
+    /// all earlier grants to expire. Empty until that first happens.
     pub(crate) cluster: Bytes,
 }
 
@@ -132,7 +134,6 @@ pub(crate) fn get(rows: &impl Rows, name: &str) -> Option<ElectedRole> {
     ROLES.get(rows, name)
 }
 
-/// All roles, sorted by name.
 pub(crate) fn all(rows: &impl Rows) -> Vec<ElectedRole> {
     let roles = ROLES.scan(rows, ROLES.start(), None);
     roles.map(|(_, role)| role).collect()

@@ -57,7 +57,8 @@ impl CoordinatorState {
         progress::segments(&self.metadata.rows, (database, collection, name), wanted, page)
     }
 
-    /// The results of a segment's index builds, in index order. A query node loads these with the segment.
+    /// The results of a segment's index builds, in order of index id. A query node loads these with the
+    /// segment.
     pub fn index_results(&self, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
         progress::results(&self.metadata.rows, collection, segment)
     }

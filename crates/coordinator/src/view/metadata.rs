@@ -17,17 +17,17 @@ impl CoordinatorState {
         self.metadata.rows.revision()
     }
 
-    /// The highest proposer timestamp in the log so far.
+    /// The latest wall-clock time that a leader has written into an applied log entry.
     pub fn log_time(&self) -> LogTime {
         self.metadata.log_time
     }
 
-    /// The Unix time, in milliseconds, from which no timestamp has been allocated.
+    /// All allocated timestamps are before this Unix time, in milliseconds.
     pub fn timestamp_bound_ms(&self) -> u64 {
         timestamp::bound_ms(&self.metadata.rows)
     }
 
-    /// The replicated feature level.
+    /// The feature level, which enables new commands as etcd's cluster version does.
     pub fn feature_level(&self) -> u32 {
         self.metadata.counters.feature_level
     }

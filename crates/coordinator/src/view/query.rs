@@ -16,7 +16,7 @@ use crate::work;
 use crate::work::item::Work;
 
 impl CoordinatorState {
-    /// The load of a collection; `None` if it is not loaded.
+    /// The loaded partitions and the replicas of a collection; `None` if it is not loaded.
     pub fn load(&self, collection: CollectionId) -> Option<Load> {
         load::get(&self.metadata.rows, collection)
     }
@@ -52,7 +52,7 @@ impl CoordinatorState {
         query::read::nodes(&self.metadata.rows, collection)
     }
 
-    /// The replica of a collection that a worker has assignments of. There is at most one.
+    /// The collection's replica that a worker serves. A worker serves at most one replica of a collection.
     pub fn replica_at(&self, worker: WorkerId, collection: CollectionId) -> Option<QueryReplicaId> {
         work::replica_at(&self.metadata.rows, worker, collection)
     }
@@ -94,7 +94,8 @@ impl CoordinatorState {
     }
 }
 
-/// The views sent to shard leaders. A shard is identified by its [`Work::QueryChannel`].
+/// Reads of shard views, which tell a shard leader where to search each segment. A shard is identified by the
+/// work item for leading it, a [`Work::QueryChannel`].
 impl CoordinatorState {
     /// The workers that lead a shard of a replica, or are about to.
     pub fn leaders(&self, shard: Work) -> Vec<WorkerId> {

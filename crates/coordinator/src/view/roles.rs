@@ -1,4 +1,4 @@
-//! Reads of role elections.
+//! Reads of role elections. A role is an external service whose one active host, the holder, is elected.
 
 use crate::role;
 use crate::role::row::ElectedRole;
@@ -15,7 +15,7 @@ impl CoordinatorState {
         role::row::get(&self.metadata.rows, name)
     }
 
-    /// A number that rises whenever any role's holder changes or is asked to stop; 0 before the first grant.
+    /// A number that rises whenever any role's holder changes or is asked to stop; 0 before any election.
     pub fn role_holder_changes(&self) -> u64 {
         role::row::counters(&self.metadata.rows).holder_changes
     }

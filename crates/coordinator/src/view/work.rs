@@ -1,4 +1,4 @@
-//! Reads of work items, workers and their assignments.
+//! Reads of work items (channels, segments and index tasks), workers, and the assignments between them.
 
 use quorate_state::{Page, PageRequest};
 use quorate_types::LogTime;

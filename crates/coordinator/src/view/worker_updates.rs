@@ -193,7 +193,6 @@ impl CoordinatorState {
     }
 }
 
-/// Decodes the row before and after a change with `read`.
 fn decode_both<T>(change: &Change, read: impl Fn(&[u8], &[u8]) -> Option<T>) -> (Option<T>, Option<T>) {
     let side = |row: Option<&Row>| read(&change.key, &row?.value);
     (side(change.before.as_deref()), side(change.after.as_deref()))

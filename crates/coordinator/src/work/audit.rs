@@ -1,5 +1,5 @@
-//! Audits the assignment tables, by recomputing from the work items the assignments, the workers' loads and
-//! the queue of unassigned items.
+//! Audits the assignment tables. It recomputes the assignments, the workers' loads and the queue of
+//! unassigned items from the work items (channels, segments and index tasks), and compares the stored rows.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl WorkAudit {
     /// Compares the recorded rows with what the work items imply, and the workers with the `sessions` that
     /// accept assignments.
     pub(crate) fn check(&mut self, sessions: &[(WorkerId, LeaseId)]) -> Result<(), Inconsistency> {
-        let object = |what, id: u64| Err(Inconsistency::Object { what, id });
+        let inconsistent = |what, id: u64| Err(Inconsistency::Object { what, id });
         let mut loads: BTreeMap<(WorkerId, WorkKind), (u64, u64)> = BTreeMap::new();
         let mut unassigned = Vec::new();
         for (work, work_state) in &self.work_items {
@@ -59,7 +59,7 @@ impl WorkAudit {
                     (actual.release, actual.generation) == (release, work_state.generation)
                 });
                 if !is_valid {
-                    return object("an assignment of worker", worker.0);
+                    return inconsistent("an assignment of worker", worker.0);
                 }
                 let load = loads.entry((worker, kind)).or_default();
                 *load = (load.0 + 1, load.1.saturating_add(work_state.weight));
@@ -68,18 +68,18 @@ impl WorkAudit {
                 unassigned.push(UNASSIGNED.key(queue_key(*work, work_state)));
             }
             if work_state.can_be_deleted() {
-                return object(
+                return inconsistent(
                     "an undeleted obsolete work item of collection",
                     work.collection().0,
                 );
             }
         }
         if let Some(((worker, _), _)) = self.assignments.first_key_value() {
-            return object("an assignment of worker", worker.0);
+            return inconsistent("an assignment of worker", worker.0);
         }
         unassigned.sort_unstable();
         if unassigned != self.unassigned {
-            return object("the list of unassigned work", unassigned.len() as u64);
+            return inconsistent("the list of unassigned work", unassigned.len() as u64);
         }
         for (id, worker) in &self.workers {
             let load = |kind: &WorkKind| {
@@ -92,11 +92,11 @@ impl WorkAudit {
             };
             let counted: Vec<_> = WorkKind::ALL.iter().filter_map(load).collect();
             if counted != worker.loads {
-                return object("the load of worker", id.0);
+                return inconsistent("the load of worker", id.0);
             }
         }
         if let Some((id, _)) = loads.keys().find(|(id, _)| !self.workers.contains_key(id)) {
-            return object("the load of worker", id.0);
+            return inconsistent("the load of worker", id.0);
         }
         let mut live: Vec<_> = sessions.to_vec();
         live.sort_unstable();
@@ -105,7 +105,7 @@ impl WorkAudit {
             .filter_map(|worker| Some((worker.id, worker.session?)))
             .collect();
         if live != known {
-            return object("the sessions of workers; worker count", known.len() as u64);
+            return inconsistent("the sessions of workers; worker count", known.len() as u64);
         }
         Ok(())
     }

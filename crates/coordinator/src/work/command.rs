@@ -1,5 +1,5 @@
-//! The commands on assignments, their results, and the stored form of both. The stored format keeps older
-//! names: `Said` is a reported status, and a `Chore` is a background job.
+//! The commands that assign work items (channels, segments and index tasks) to workers, their results, and
+//! their encoding, which keeps older names: `Said` is a reported status, and a `Chore` is a background job.
 
 use quorate_format::v1;
 use quorate_format::v1::work_command::Command as StoredCommand;
@@ -21,11 +21,10 @@ pub enum WorkCommand {
         /// The moves, which are applied in order.
         moves: Vec<WorkMove>,
     },
-    /// Moves one work item at an operator's request. The balancer leaves it there for a while.
+    /// Moves one work item at an operator's request. The balancer does not move it again for a while.
     Move(WorkMove),
     /// Records a worker's reports on its assignments.
     Report {
-        /// The worker's session.
         session: LeaseId,
         epoch: Epoch,
         /// The reports, which are applied in order.
@@ -45,21 +44,19 @@ pub enum WorkCommand {
 
 /// A planned assignment of a work item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkMove {
-    /// The work item.
     pub work: Work,
-    /// The holder that the planner saw.
+    /// The worker that held the item when the move was planned. The move is rejected if that has changed.
     pub from: Option<WorkerId>,
-    /// The new holder.
     pub to: WorkerId,
 }
 
 /// A worker's report on one assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkReport {
-    /// The work item.
     pub work: Work,
-    /// The reported status.
     pub status: WorkStatus,
 }
 
@@ -68,7 +65,7 @@ pub struct WorkReport {
 pub enum WorkStatus {
     /// The worker holds the item.
     Held {
-        /// The generation that it has loaded.
+        /// The version of the item's content that the worker has loaded.
         generation: u32,
     },
     /// The worker has released the item.
@@ -93,20 +90,17 @@ pub struct BuiltIndex {
 
 /// The result of a [`WorkCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum WorkReply {
     /// The numbers of moves that were applied and rejected.
-    #[allow(missing_docs)]
     Assigned { done: u32, rejected: u32 },
     /// The positions, in the command, of the reports that were out of date and ignored.
-    #[allow(missing_docs)]
     Reported { stale: Vec<u32> },
     /// The number of assignments reclaimed, and whether more remain.
-    #[allow(missing_docs)]
     Reclaimed { done: u32, more: bool },
     /// The worker's draining flag was set.
     Drained,
     /// Whether the background job is finished.
-    #[allow(missing_docs)]
     Stepped { done: bool },
 }
 
@@ -144,12 +138,13 @@ stored_struct! {
     WorkMove <=> v1::WorkMove { work, from, to }
     WorkReport <=> v1::WorkReport { work; said: status }
     BuiltIndex <=> v1::BuiltIndex { files, bytes }
-    Job <=> v1::StepChore { kind, part; collection_id: collection }
+    Job <=> v1::StepChore { kind; collection_id: collection, part: target_id }
 }
 
 stored_with! {
     Work => v1::Work, "a kind of assignment",
         |work| {
+            // `scope` is a replica or segment id, and `part` is the shard, segment or index within it.
             let (collection, scope, part) = work.parts();
             v1::Work { kind: work.kind().number(), collection_id: collection.0, scope, part }
         },

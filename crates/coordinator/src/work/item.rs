@@ -25,8 +25,8 @@ impl WorkKind {
         }
     }
 
-    /// Whether this is a task that runs to completion, so that a worker holding it has not yet succeeded.
-    pub fn ends(self) -> bool {
+    /// Whether such an item runs to completion and yields a result, instead of being served indefinitely.
+    pub fn is_task(self) -> bool {
         self == Self::IndexTask
     }
 

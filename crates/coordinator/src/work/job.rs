@@ -13,7 +13,7 @@ use crate::txn::Txn;
 pub(crate) const JOBS: Table<(JobKind, (CollectionId, u64)), Progress> = Table::new(TableTag::Job);
 
 codes! {
-    /// The kind of a background job.
+    /// The kind of a background job, with a description of what the job processes.
     JobKind {
         AdoptCollections = 1 => "channels for collections from before feature level 5",
         AdoptSessions = 2 => "work for sessions from before feature level 5",
@@ -38,10 +38,10 @@ pub struct Job {
     /// The collection; 0 if the job is not about one.
     pub collection: CollectionId,
     /// The partition, replica, index or last segment id that the job applies to, or 0.
-    pub part: u64,
+    pub target_id: u64,
 }
 
-/// A job's cursor: the id after which its next step of a job continues. Its stored form is `ChoreRow`.
+/// A job's cursor: its next step continues after this id. The stored format calls a job a chore.
 pub(crate) struct Progress {
     pub(crate) after: u64,
 }
@@ -53,32 +53,31 @@ stored_row! {
 
 impl Job {
     pub(crate) fn key(self) -> (JobKind, (CollectionId, u64)) {
-        (self.kind, (self.collection, self.part))
+        (self.kind, (self.collection, self.target_id))
     }
 }
 
-/// Starts a job. One that is already running restarts from the beginning.
-pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, part: u64) {
-    JOBS.put(txn, (kind, (collection, part)), &Progress { after: 0 });
+/// Starts a job. A job that is already running restarts from the beginning.
+pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, target_id: u64) {
+    JOBS.put(txn, (kind, (collection, target_id)), &Progress { after: 0 });
 }
 
 /// Starts the jobs that create channels for the collections, and worker rows for the sessions, that existed
 /// before the cluster reached the feature level that introduced assignments.
-pub(crate) fn adopt(txn: &mut Txn<'_>) {
+pub(crate) fn begin_upgrade_jobs(txn: &mut Txn<'_>) {
     for kind in [JobKind::AdoptCollections, JobKind::AdoptSessions] {
         begin(txn, kind, CollectionId(0), 0);
     }
 }
 
 /// Cancels a job, if it exists.
-pub(crate) fn end(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, part: u64) {
-    let key = (kind, (collection, part));
+pub(crate) fn end(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, target_id: u64) {
+    let key = (kind, (collection, target_id));
     if JOBS.has(txn, key) {
         JOBS.delete(txn, key);
     }
 }
 
-/// Cancels all jobs of a kind for a collection.
 pub(crate) fn end_all(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId) {
     let all: Vec<_> = all(txn)
         .filter(|job| (job.kind, job.collection) == (kind, collection))
@@ -95,12 +94,12 @@ pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
 
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Job> + use<'_, R> {
     rows.scan(JOBS.start(), None).map(|(key, _)| {
-        let ((kind, (collection, part)), _) =
+        let ((kind, (collection, target_id)), _) =
             <(JobKind, (CollectionId, u64))>::read(&key[1..]).expect("a stored row decodes");
         Job {
             kind,
             collection,
-            part,
+            target_id,
         }
     })
 }

@@ -1,7 +1,7 @@
-//! Shard leaderships for watchers, derived from the assignments that query nodes have confirmed.
+//! Tells watchers which query node leads each shard, based on the assignments that nodes have confirmed.
 //!
-//! Each leadership comes from one row, so every replica derives the same events from the same history, even
-//! much later. The current leaderships are found through the shards' work items, without scanning all
+//! Each leadership comes from one row, so every Raft member derives the same events from the same history,
+//! even much later. The current leaderships are found through the shards' work items, without scanning all
 //! assignments. Whether the node is live is recorded in its session, whose end is a separate event.
 
 use std::sync::Arc;
@@ -22,7 +22,6 @@ pub struct ShardLeadership {
     pub replica: QueryReplicaId,
     /// The index of the shard in the collection, from 0.
     pub shard: u32,
-    /// The node.
     pub worker: WorkerId,
     /// The epoch of the reporting session.
     pub epoch: Epoch,
@@ -30,7 +29,6 @@ pub struct ShardLeadership {
     pub is_leaving: bool,
 }
 
-/// Whether an assignment's key is for leading a shard.
 pub(crate) fn is_leadership_key(key: &[u8]) -> bool {
     parse_assignment_key(key).is_some_and(|(_, work)| work.kind() == WorkKind::QueryChannel)
 }

@@ -1,10 +1,10 @@
 //! Work items (channels, segments and index tasks), and their assignment to workers.
 //!
-//! An exclusive [`Work`] item goes to the next worker only after its holder has released it or is gone. Any
-//! other item is taken from its holder only after the next worker has loaded it, so it is served without a
-//! gap. A worker's report counts only under its live epoch. Unassigned items, each worker's assignments and
-//! those of departed workers all have indexes, so the planner scans nothing else and a new leader rebuilds
-//! nothing.
+//! An exclusive [`Work`] item (a data channel or an index task) goes to the next worker only after its holder
+//! has released it or is gone. Any other item is taken from its holder only after the next worker has loaded
+//! it, so it is always served. A report counts only if it comes from the worker's current session. Replicated
+//! tables index the unassigned items and each worker's assignments, so the planner never scans all items, and
+//! a new leader need not rebuild any state.
 //!
 //! Other modules create and change work items ([`ensure`], [`bump_generation`], [`retire`]). The planner on
 //! the leader chooses their workers ([`assign`]), and this module only validates its moves. Workers report

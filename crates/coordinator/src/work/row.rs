@@ -1,4 +1,4 @@
-//! The tables of work items and assignments, with their stored form and their scans.
+//! The tables of work items (channels, segments and index tasks) and of their assignments to workers.
 
 use quorate_format::v1;
 use quorate_state::{FixedKey, Rows, Table, TableTag, stored_row};
@@ -8,14 +8,12 @@ use super::item::{Work, WorkKind};
 use super::state::WorkState;
 use crate::object_id::{CollectionId, WorkerId};
 
-/// The assignment state of each work item.
 pub(crate) const WORK_ITEMS: Table<Work, WorkState> = Table::new(TableTag::Work);
-/// The assignments of each worker.
 pub(crate) const ASSIGNMENTS: Table<(WorkerId, Work), Assignment> = Table::new(TableTag::Assignment);
 /// The unassigned work items, by kind and in placement order.
 pub(crate) const UNASSIGNED: Table<(WorkKind, (QueueOrder, Work)), ()> = Table::new(TableTag::UnassignedWork);
 
-/// The order of an unassigned item: its priority, inverted so that higher ones come first, and its `free_at`.
+/// The order of an unassigned item: `(u32::MAX - priority, earliest time at which it may be assigned)`.
 pub(crate) type QueueOrder = (u32, u64);
 
 /// A work item that is assigned to a worker, with the worker's last confirmation.
@@ -25,7 +23,7 @@ pub struct Assignment {
     pub work: Work,
     /// Whether the worker must release it.
     pub release: bool,
-    /// The generation that the worker should hold.
+    /// The version of the item's content that the worker should load.
     pub generation: u32,
     /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. Each session
     /// has a new epoch, so an old epoch means that the worker has restarted since.
@@ -63,7 +61,6 @@ pub(crate) fn work_state(rows: &impl Rows, work: Work) -> Option<WorkState> {
     WORK_ITEMS.get(rows, work)
 }
 
-/// All work items of a kind in a collection, in key order, each with its assignment state.
 pub(crate) fn of_collection<R: Rows>(
     rows: &R,
     kind: WorkKind,
@@ -72,7 +69,6 @@ pub(crate) fn of_collection<R: Rows>(
     scan(rows, WORK_ITEMS.prefix((kind, collection)), None)
 }
 
-/// All work items of a kind, each with its assignment state.
 pub(crate) fn of_kind<R: Rows>(
     rows: &R,
     kind: WorkKind,
@@ -80,7 +76,7 @@ pub(crate) fn of_kind<R: Rows>(
     scan(rows, WORK_ITEMS.prefix(kind), None)
 }
 
-/// Like [`of_collection`], for one scope of [`Work::parts`]: a replica, or a segment that is being indexed.
+/// Like [`of_collection`], for one `scope`: the id of a replica, or of a segment that is being indexed.
 pub(crate) fn of_scope<R: Rows>(
     rows: &R,
     kind: WorkKind,
@@ -90,7 +86,6 @@ pub(crate) fn of_scope<R: Rows>(
     scan(rows, WORK_ITEMS.prefix((kind, (collection, scope))), None)
 }
 
-/// The next work item of the same kind and collection.
 pub(crate) fn next_after(rows: &impl Rows, work: Work) -> Option<Work> {
     let prefix = WORK_ITEMS.prefix((work.kind(), work.collection()));
     let mut later = scan(rows, prefix, Some(&WORK_ITEMS.key(work)));

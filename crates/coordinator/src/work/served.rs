@@ -18,8 +18,8 @@ use crate::session;
 pub(crate) struct LiveEpochs(BTreeMap<WorkerId, Option<Epoch>>);
 
 impl LiveEpochs {
-    /// The worker that has confirmed an item in its live epoch. A worker that is loading a newer generation
-    /// still serves the old one.
+    /// The worker that has confirmed an item in its live epoch. A worker that is reloading the item still
+    /// counts, because it serves the old content meanwhile.
     pub(crate) fn server(&mut self, rows: &impl Rows, work: Work) -> Option<WorkerId> {
         let work_state = WORK_ITEMS.get(rows, work)?;
         let mut assigned = work_state.assigned(work.kind().is_exclusive());
@@ -64,7 +64,7 @@ pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(
     held
 }
 
-/// The replica of a collection that a worker has assignments of. There is at most one.
+/// The collection's replica that a worker serves. A worker serves at most one replica of a collection.
 pub(crate) fn replica_at(
     rows: &impl Rows,
     worker: WorkerId,
@@ -75,7 +75,8 @@ pub(crate) fn replica_at(
         .find_map(|kind| {
             let prefix = ASSIGNMENTS.prefix((worker, (kind, collection)));
             let (_, first) = ASSIGNMENTS.scan(rows, prefix, None).next()?;
-            Some(QueryReplicaId(first.work.parts().1))
+            let (_, replica, _) = first.work.parts();
+            Some(QueryReplicaId(replica))
         })
 }
 
@@ -97,7 +98,6 @@ pub(crate) fn segments<R: Rows>(
         .map(|(key, work_state)| (SegmentId(decode_key(&key).parts().2), work_state))
 }
 
-/// A page of [`segments`].
 pub(crate) fn segments_page<T>(
     rows: &impl Rows,
     collection: CollectionId,

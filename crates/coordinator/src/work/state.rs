@@ -8,10 +8,8 @@ use quorate_types::LogTime;
 
 use crate::object_id::WorkerId;
 
-/// The delay before a work item is assigned again after its first failure. It doubles with each further
-/// failure.
+/// The delay before a failed work item is assigned again. It doubles with each further failure.
 const BACKOFF_MS: u64 = 250;
-/// The maximum delay after a failure.
 const BACKOFF_MS_MAX: u64 = 60_000;
 
 /// The assignment state of a work item.
@@ -59,7 +57,6 @@ impl WorkState {
         self.next.is_some() || self.former.is_some()
     }
 
-    /// Whether the item is retired and all workers have released it.
     pub(crate) fn can_be_deleted(&self) -> bool {
         self.retired && self.workers().next().is_none()
     }
@@ -138,7 +135,6 @@ impl WorkState {
         self.left(worker, LogTime(now.0.saturating_add(backoff_ms)));
     }
 
-    /// Marks the item as no longer needed.
     pub(crate) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
         if exclusive {
@@ -154,6 +150,7 @@ impl WorkState {
         }
     }
 
+    /// Makes the next or else the former worker the holder. Without either, the item becomes unassigned.
     fn promote(&mut self, now: LogTime) {
         self.holder = self.next.take().or(self.former.take());
         if self.holder.is_none() {
@@ -172,7 +169,7 @@ mod tests {
 
     type Step = fn(&mut WorkState);
 
-    /// Formats the assignments as text. An `x` marks a worker that must release the item.
+    /// Formats the assignments as text. A is 1, B is 2, and an `x` marks a worker that must release the item.
     fn format_assignments(work_state: &WorkState, exclusive: bool) -> String {
         let mut parts: Vec<_> = work_state
             .assigned(exclusive)
@@ -199,7 +196,7 @@ mod tests {
     #[test]
     fn exclusive_item_is_never_assigned_to_two_workers() {
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
-            ("new", vec![], "free at 0"),
+            ("never assigned", vec![], "free at 0"),
             ("assigned to A", vec![|s| assign(None, A)(s)], "1"),
             (
                 "moving from A to B",
@@ -249,9 +246,9 @@ mod tests {
                 "failed twice",
                 vec![
                     |s| assign(None, A)(s),
-                    |s| s.failed(A, "no room", LogTime(1)),
+                    |s| s.failed(A, "disk full", LogTime(1)),
                     |s| assign(None, B)(s),
-                    |s| s.failed(B, "no room", LogTime(1)),
+                    |s| s.failed(B, "disk full", LogTime(1)),
                 ],
                 "free at 501",
             ),
@@ -264,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_item_stays_until_the_next_worker_holds_it() {
+    fn non_exclusive_item_stays_until_the_next_worker_holds_it() {
         let moving: [Step; 2] = [|s| assign(None, A)(s), |s| assign(Some(A), B)(s)];
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
             ("B is still loading", vec![], "1 2"),
@@ -348,11 +345,12 @@ mod tests {
     }
 
     #[test]
-    fn backoff_is_bounded() {
+    fn backoff_does_not_overflow() {
         let mut work_state = WorkState::default();
         for _ in 0..100 {
             work_state.failed(A, "", LogTime(0));
         }
+        // A was not the holder, so its failures are counted but set no backoff.
         assert_eq!((work_state.failures, work_state.free_at), (100, LogTime(0)));
         assign(None, A)(&mut work_state);
         work_state.failed(A, "", LogTime(u64::MAX));

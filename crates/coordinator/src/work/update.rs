@@ -12,8 +12,8 @@ use super::state::WorkState;
 use super::worker;
 use crate::txn::Txn;
 
-/// Creates an unassigned work item. If it exists, updates its weight and priority, cancels its retirement,
-/// and keeps its worker.
+/// Creates an unassigned work item (a channel, segment or index task). If it exists, updates its weight and
+/// priority, undoes any [`retire`], and keeps its worker.
 pub(crate) fn ensure(txn: &mut Txn<'_>, work: Work, weight: u64, priority: u32) {
     let before = WORK_ITEMS.get(txn, work);
     let mut after = before.clone().unwrap_or_else(|| WorkState {
@@ -61,8 +61,8 @@ pub(crate) fn finish(txn: &mut Txn<'_>, work: Work) {
 
 /// Writes a work item, and updates the derived rows.
 pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut after: WorkState) {
-    // A worker that waits for an exclusive item has no assignment yet. If its session ends, nothing is
-    // reclaimed and its row is deleted, so its promotion to holder must be undone here.
+    // Remove a holder that no longer exists. A worker that waits for another to release an item has no
+    // assignment yet, so it is deleted at once if its session ends, and the release then makes it holder.
     while let Some(gone) = after.holder.filter(|holder| worker::get(txn, *holder).is_none()) {
         after.left(gone, txn.log_time);
     }

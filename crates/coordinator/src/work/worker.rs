@@ -1,4 +1,4 @@
-//! The workers that accept assignments, and their loads.
+//! Stores the workers that accept assignments, and the load (count and weight of assignments) of each.
 //!
 //! A worker that restarts while its session is live keeps its id, and so its assignments. A worker whose
 //! session has ended stays in the table until all its assignments are reclaimed.
@@ -32,10 +32,9 @@ pub struct WorkerState {
 
 /// A worker's load of one kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct WorkLoad {
-    /// The kind of work.
     pub kind: WorkKind,
-    /// The number of assignments.
     pub count: u64,
     /// The sum of their weights.
     pub weight: u64,
@@ -57,7 +56,7 @@ impl WorkerState {
     }
 
     /// Whether the worker can get new assignments of this kind.
-    pub fn takes(&self, kind: WorkKind) -> bool {
+    pub fn accepts(&self, kind: WorkKind) -> bool {
         self.session.is_some() && !self.draining && self.kind == kind.worker()
     }
 
@@ -155,21 +154,17 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<WorkerState> {
 
 /// All workers in id order, including departed ones that still have assignments.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = WorkerState> + use<'_, R> {
-    WORKERS
-        .scan(rows, WORKERS.start(), None)
-        .map(|(_, worker)| worker)
+    let found = WORKERS.scan(rows, WORKERS.start(), None);
+    found.map(|(_, worker)| worker)
 }
 
 pub(crate) fn assignment(rows: &impl Rows, id: WorkerId, work: Work) -> Option<Assignment> {
     ASSIGNMENTS.get(rows, (id, work))
 }
 
-/// A worker's assignments, ordered by work item.
 pub(crate) fn assignments<R: Rows>(rows: &R, id: WorkerId) -> impl Iterator<Item = Assignment> + use<'_, R> {
-    let table = ASSIGNMENTS;
-    table
-        .scan(rows, table.prefix(id), None)
-        .map(|(_, assignment)| assignment)
+    let found = ASSIGNMENTS.scan(rows, ASSIGNMENTS.prefix(id), None);
+    found.map(|(_, assignment)| assignment)
 }
 
 pub(crate) fn assignments_after<R: Rows>(
@@ -184,7 +179,6 @@ pub(crate) fn assignments_after<R: Rows>(
         .map(|(_, assignment)| assignment)
 }
 
-/// A worker's assignments of one kind, optionally in one collection, ordered by work item.
 pub(crate) fn assignments_of_kind<R: Rows>(
     rows: &R,
     id: WorkerId,
@@ -199,17 +193,14 @@ pub(crate) fn assignments_of_kind<R: Rows>(
     table.scan(rows, prefix, None).map(|(_, assignment)| assignment)
 }
 
-/// Lists workers in id order.
 pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<WorkerState>, Rejection> {
     page.read(WORKERS, rows, WORKERS.start(), |worker| worker)
 }
 
-/// Lists a worker's assignments, ordered by work item.
 pub(crate) fn list_assignments(
     rows: &impl Rows,
     id: WorkerId,
     page: &PageRequest,
 ) -> Result<Page<Assignment>, Rejection> {
-    let table = ASSIGNMENTS;
-    page.read(table, rows, table.prefix(id), |assignment| assignment)
+    page.read(ASSIGNMENTS, rows, ASSIGNMENTS.prefix(id), |assignment| assignment)
 }

@@ -10,7 +10,7 @@ use quorate_kv::KvCaller;
 
 use super::token::HEADERS;
 
-/// Issues and reads the tokens that stand for certificates.
+/// Issues and parses tokens of the form `KEY/NAME`: the secret `key` and the common name, both in hex.
 pub(super) struct CertificateTokens {
     key: u128,
 }
@@ -56,7 +56,7 @@ impl CertificateTokens {
         }
         Some(KvCaller {
             user: String::from_utf8(base16ct::lower::decode_vec(name).ok()?).ok()?,
-            // A certificate stays valid when its user's password changes.
+            // Use the highest auth revision, so that a password change never invalidates this caller.
             revision: u64::MAX,
         })
     }
@@ -94,7 +94,7 @@ mod tests {
             let mut request = request("root");
             request
                 .headers_mut()
-                .insert(header, HeaderValue::from_static("own"));
+                .insert(header, HeaderValue::from_static("client-token"));
             let before = request.headers().clone();
             tokens.attach(&mut request);
             assert_eq!(*request.headers(), before);

@@ -43,8 +43,8 @@ impl TokenChecker {
         self
     }
 
-    /// Makes the common name of a verified client certificate the user of requests to `routes` that have no
-    /// token, if that is enabled.
+    /// If certificate authentication is enabled, adds a layer to `routes`: a request without a token runs as
+    /// the user named by its verified certificate's common name.
     #[must_use]
     pub fn with_certificate_users(&self, routes: Routes) -> Routes {
         if !self.client_cert_auth_enabled {
@@ -58,8 +58,8 @@ impl TokenChecker {
         Routes::from(routes.into_axum_router().layer(attach))
     }
 
-    /// If a certificate's user is denied, reports a missing login instead: Quorate's clients send their
-    /// password only after that error.
+    /// If a user authenticated by certificate is denied, returns `UserEmpty` instead, because Quorate's
+    /// clients log in with their password only after that error.
     fn prompt_for_login(&self, credentials: &Credentials, denied: Denied) -> Denied {
         match denied {
             Denied::Rule(_) if self.guard.certificate_user(credentials).is_some() => {

@@ -1,8 +1,8 @@
 //! The clock for issuing tokens and checking their age.
 //!
 //! One replica issues a token and another checks its age, so their wall clocks alone would reject fresh
-//! tokens under clock skew. The leader's clock is the common reference: a token is dated no earlier than
-//! that, and has expired only if the leader's clock agrees.
+//! tokens under clock skew. The leader's clock is the common reference: a token is dated by the later of
+//! the local clock and the leader's, and its age is measured by the earlier of the two.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,7 +18,6 @@ use crate::replica_api::ReplicaApi;
 /// The largest correction for skew. The leader's time in the log never goes back, so without this limit one
 /// wrong clock could make tokens last for ever.
 const SKEW_MAX_MS: u64 = 3_600_000;
-/// How long a sample of the leader's clock is used.
 const SAMPLE_VALID_FOR: Duration = Duration::from_secs(10);
 /// The minimum interval between samples, because each sample costs a log entry.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
@@ -117,6 +116,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn clock_skew_is_resolved_in_the_tokens_favour_up_to_a_limit() {
         let clock = TokenClock::new(Arc::new(FixedClock));
+        // Each case has the leader's time, the expected `issue_ms` and the expected `check_ms`.
         let cases = [
             (WALL_MS + 5, WALL_MS + 5, WALL_MS),
             (WALL_MS - 5, WALL_MS, WALL_MS - 5),

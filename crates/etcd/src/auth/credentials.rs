@@ -6,7 +6,6 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use super::token::{self, Token};
 use crate::proxy;
 
-/// The optional prefix of a token in a request header.
 const BEARER: &str = "Bearer ";
 
 /// The request's auth token and proxy headers. Never log them.
@@ -15,7 +14,7 @@ pub(crate) struct Credentials {
     pub(super) token: Option<Box<str>>,
     /// The id with which a proxy deduplicates a write; see [`proxy::REQUEST_ID`].
     pub(super) request_id: Option<AsciiMetadataValue>,
-    /// A lease id whose renewal ends a proxy's keepalive stream; see [`proxy::END_MARKER`].
+    /// A proxy ends its keepalive stream by sending a keepalive for this lease id; see [`proxy::END_MARKER`].
     pub(crate) end_marker: Option<i64>,
 }
 

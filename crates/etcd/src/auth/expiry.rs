@@ -1,8 +1,8 @@
 //! Tracks when tokens expire. [`super::token`] verifies their signatures.
 //!
 //! As in etcd, a token is valid for one TTL after it was issued or last used, and a use counts only at the
-//! replica that saw it. The table of uses is bounded. A token that does not fit is valid for one TTL after it
-//! was issued.
+//! replica that saw it. The table of uses is bounded. If it is full, the uses of further tokens are not
+//! recorded, so those tokens expire one TTL after they were issued.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +13,6 @@ use tokio::time::Instant;
 use super::token::Token;
 use crate::limits::TOKENS_TRACKED_MAX;
 
-/// The minimum interval between scans for expired tokens.
 const EVICT_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct TokenUsage {
@@ -38,7 +37,7 @@ impl TokenUsage {
 
     /// Returns whether the token has not expired. If so, records this use, which extends its lifetime.
     pub(super) fn check_and_refresh(&self, token: &Token, now_ms: u64, now: Instant) -> bool {
-        // Nothing panics while it holds the lock.
+        // Poisoning can be ignored, because no code panics while holding this lock.
         let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |used: &Instant| now.saturating_duration_since(*used) < self.ttl;
         // A token from a replica whose clock is ahead has age zero.

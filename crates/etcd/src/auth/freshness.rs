@@ -13,14 +13,14 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::replica_api::ReplicaApi;
 
-/// How long after a barrier the local state may authorise reads and new watches. This is safe: a client sees
-/// only what an earlier call could have shown it, because a read is authorised against the state that it is
-/// served from, and an open watch is not checked again.
+/// How long after a barrier the local state may authorise reads and new watches. This is safe, because a
+/// client whose permission was just revoked gains nothing: a read returns only data from the state that
+/// permitted it, and a watch opened just before the revocation would stay open too.
 pub(super) const BARRIER_VALID_FOR: Duration = Duration::from_millis(250);
 /// How long barriers must have failed before an unconfirmed state is used. By then a restarted replica has
 /// heard from a reachable leader, and knows whether it is behind.
 pub(super) const FALLBACK_AFTER: Duration = Duration::from_secs(1);
-/// After that, each request still tries a barrier for this long.
+/// Once the fallback is in use, each request still tries a barrier for this long first.
 const RETRY_FOR: Duration = Duration::from_millis(50);
 
 /// A state for a request that does not have to be linearizable.
@@ -92,7 +92,7 @@ impl Freshness {
             if let Ok(image) = self.current(replica, give_up_at).await {
                 return Ok(confirmed(image));
             }
-            // The caller chooses the deadline, so a short one must not bring the fallback forward.
+            // Wait for the full `FALLBACK_AFTER`, or a client could force the fallback with a short deadline.
             if fallback_at <= deadline {
                 sleep_until(fallback_at).await;
                 if let Some(image) = fallback(replica) {

@@ -1,9 +1,9 @@
 //! Authorises etcd requests. An `Image` is a read-only view of the state.
 //!
 //! A write is checked here, which keeps most rejected writes out of the log, and again when it is applied.
-//! Everything else is checked against a state that [`super::freshness`] has confirmed, and a read against the
-//! state that it is served from. A request that an older state denies is checked again on the current state,
-//! so a login or a grant counts on all replicas at once.
+//! A read is checked against the state that it is served from. Any other request is checked against a state
+//! that [`super::freshness`] has confirmed to be recent. A request that an older state denies is checked
+//! again on the current state, so a login or a new permission takes effect on all replicas at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,6 @@ impl Guard {
         }
     }
 
-    /// Samples the leader's clock, which dates new tokens.
     pub(super) async fn synchronize_clock<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
         self.clock.synchronize(replica, deadline).await;
     }
@@ -86,12 +85,10 @@ impl Guard {
         Ok(Some((self.issue_token(secret, &old.caller), self.usage.ttl)))
     }
 
-    /// The caller, if a client certificate names it.
     pub(super) fn certificate_user(&self, credentials: &Credentials) -> Option<KvCaller> {
         self.certificates.caller(credentials.token.as_deref()?)
     }
 
-    /// The caller, or `None` if the request has no token.
     fn caller(&self, image: &Image, credentials: &Credentials) -> Result<Option<KvCaller>, Denied> {
         if credentials.token.is_none() {
             return Ok(None);
@@ -191,7 +188,7 @@ impl Guard {
     }
 
     /// Checks a request against a state that a recent read barrier confirmed. Unlike [`Self::recent`], it
-    /// needs a leader.
+    /// never falls back to an unconfirmed state.
     pub(super) async fn require_in_recent_state<R: ReplicaApi>(
         &self,
         replica: &R,

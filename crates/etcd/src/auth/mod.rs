@@ -7,8 +7,9 @@
 //! As in etcd, a change to users or roles does not advance the keys' revision, and does not affect open
 //! watches, which were authorised when they were created.
 //!
-//! The other services pass a request's `credentials` to the `guard`. `freshness` chooses the state that it
-//! checks, `expiry` tracks when tokens expire, and `proposal` attaches the caller to a write.
+//! The other services pass a request's `credentials` to the `guard`, which authorises it. `freshness` chooses
+//! the state to check against, `expiry` tracks when tokens expire, and `proposal` attaches the caller to a
+//! write.
 
 mod certificate;
 mod checker;
@@ -96,7 +97,6 @@ impl<R: ReplicaApi> Auth<R> {
         self.propose_change(&credentials, change, deadline).await
     }
 
-    /// Reads the current state, and checks the caller's permission against it.
     async fn authorized_read(
         &self,
         metadata: &MetadataMap,

@@ -1,8 +1,8 @@
 //! Hashes and verifies passwords.
 //!
 //! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them
-//! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 remains for clusters below
-//! the feature level that has bcrypt, and for passwords that bcrypt would truncate.
+//! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 is used until all members
+//! are upgraded to a release that has bcrypt, and for passwords that bcrypt would truncate.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -142,7 +142,6 @@ impl Passwords {
         .await
     }
 
-    /// Whether a password matches the stored hash.
     pub(super) async fn verify(
         &self,
         password: String,
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_matches_its_hash_and_no_other_does() {
+    async fn only_the_correct_password_matches_its_hash() {
         use KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
         let (longest, too_long) = ("x".repeat(71), "x".repeat(72));
@@ -240,6 +239,7 @@ mod tests {
         let parsed = parse(hash).unwrap();
         assert!(verify("U*U", &parsed) && !verify("U*U*", &parsed));
         assert!(parse(&hash.replace("$05$", "$14$")).is_some());
+        // Invalid hashes: cost too high, too low or not a number; unknown version; truncated; bad character.
         for (from, to) in [
             ("$05$", "$15$"),
             ("$05$", "$03$"),
@@ -257,7 +257,7 @@ mod tests {
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
         let hash = || passwords.hash("secret".to_owned(), true, deadline());
-        let (stored, changed) = (hash().await.unwrap(), hash().await.unwrap());
+        let (stored, other_hash) = (hash().await.unwrap(), hash().await.unwrap());
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
                 passwords
@@ -271,7 +271,7 @@ mod tests {
         let cases = [
             ("secret", &stored, Ok(true)),
             ("guess", &stored, Err(Busy)),
-            ("secret", &changed, Err(Busy)),
+            ("secret", &other_hash, Err(Busy)),
         ];
         for (password, hashed, want) in cases {
             assert_eq!(
@@ -287,9 +287,9 @@ mod tests {
     #[tokio::test]
     async fn hashing_fails_at_the_deadline_or_when_the_queue_is_full() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
-        let busy = Arc::clone(&passwords.permits);
+        let semaphore = Arc::clone(&passwords.permits);
         let concurrency = u32::try_from(PASSWORD_HASHES_MAX).unwrap();
-        let permits = busy
+        let permits = semaphore
             .acquire_many(concurrency)
             .await
             .expect("all permits are free");

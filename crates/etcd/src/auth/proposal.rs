@@ -1,9 +1,9 @@
 //! Proposes a write on behalf of its caller, who is checked here and again when the write is applied.
 //!
 //! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to
-//! any caller that repeats such an id. So the client id is a hash of the proxy's secret and the caller's user
-//! name, and the caller is authorised before each attempt. Even with the secret, a user can fetch only its
-//! own results, and never those of a replica or of the coordinator API.
+//! any caller that repeats such an id. To prevent leaks, the id's client part is a hash of the proxy's secret
+//! and the caller's user name, and the caller is authorised before each attempt. Even with the secret, a user
+//! can fetch only its own results, and never those of a replica or of the coordinator API.
 
 use quorate_kv::{KvAuthRule, KvCommand, KvRejection};
 use quorate_machine::{Command, Image, Rejection, Reply, RequestId};
@@ -24,7 +24,6 @@ use crate::{error, proxy};
 const ATTEMPTS: usize = 3;
 
 impl Guard {
-    /// Proposes a command on behalf of the caller, and waits for its result.
     pub(crate) async fn propose<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -39,8 +38,8 @@ impl Guard {
             if credentials.token.is_none() {
                 return replica_api::propose(replica, command, deadline).await;
             }
-            // Many clients have certificates and no users. Skip the local check for them, because holding an
-            // `Image` (a view of the state) would slow down writes.
+            // Many clusters use client certificates with authentication off. Leave the check to the state
+            // machine then, because taking an `Image` (a view of the state) here would slow down writes.
             if let Some(caller) = self.certificate_user(credentials) {
                 return replica_api::propose(replica, Command::AsUser(caller, Box::new(command)), deadline)
                     .await;
@@ -92,8 +91,8 @@ impl Guard {
         })
     }
 
-    /// The id under which a proxied write is deduplicated. `None` if its header is malformed. The floor is
-    /// the lowest sequence number whose result the proxy still needs.
+    /// The id under which a proxied write is deduplicated. `None` unless its header has the form
+    /// `SECRET/SEQUENCE/FLOOR`. The floor is the lowest sequence number whose result the proxy still needs.
     fn request_id(&self, credentials: &Credentials) -> Option<RequestId> {
         let mut parts = credentials.request_id.as_ref()?.to_str().ok()?.splitn(3, '/');
         let secret = u128::from_str_radix(parts.next()?, 16).ok()?;
@@ -114,7 +113,6 @@ impl Guard {
         })
     }
 
-    /// [`Self::propose`] for a call with a request id.
     pub(crate) async fn propose_proxied<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -145,8 +143,9 @@ impl Guard {
             Ok(reply) => return Ok(reply),
             Err(rejection) => rejection,
         };
+        // A response header tells the proxy why the write failed, so that it can decide whether to retry.
         let outcome = match rejection {
-            // This rejects the client's registration, and says nothing about the write.
+            // The proxy could not be registered for deduplication, so report no outcome for the write.
             Rejection::ClientLimit => return Err(error::rejected(rejection)),
             Rejection::ClientUnknown { .. } => proxy::EXPIRED,
             Rejection::Kv(KvRejection::Auth {

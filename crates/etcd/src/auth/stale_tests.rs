@@ -1,4 +1,5 @@
-//! Tests of requests to a replica whose local state is older than the cluster's.
+//! Tests of requests to a replica whose local state is older than the cluster's. `enable_auth` creates root,
+//! and a user `one` that may read the key `a` through the role `r`.
 
 use std::time::Duration;
 
@@ -102,7 +103,7 @@ async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
+async fn a_replica_that_has_missed_auth_enable_catches_up_and_rejects_anonymous_calls() {
     for name in CALLS {
         let replica = replica_with_a_key();
         replica.start_lagging(false);
@@ -119,7 +120,8 @@ async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
 async fn a_joining_replica_without_a_leader_serves_nothing() {
     for name in CALLS {
         let replica = replica_with_a_key();
-        replica.start_lagging(true);
+        let knows_it_is_behind = true;
+        replica.start_lagging(knows_it_is_behind);
         enable_auth(&replica);
         replica.fail_without_leader();
         let status = call(&replica, name).await.expect_err(name);
@@ -150,7 +152,7 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     short_timeout.set_timeout(Duration::from_millis(10));
     kv.range(short_timeout)
         .await
-        .expect_err("a leader may still turn up");
+        .expect_err("the deadline ends before the fallback to local state is allowed");
     kv.range(serializable(""))
         .await
         .expect("readable without a root user");

@@ -58,7 +58,7 @@ pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if !user.is_empty() {
         let user = user.to_owned();
-        let revision = 1_000;
+        let revision = 1_000; // Above the auth revision of any test, so the token is never out of date.
         let token = Guard::new().issue_token(&secret(), &KvCaller { user, revision });
         let token = token.parse().unwrap();
         request.metadata_mut().insert("token", token);
@@ -66,7 +66,6 @@ pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
     request
 }
 
-/// The command on behalf of root.
 pub(crate) fn as_root(replica: &TestReplica, command: Command) -> Command {
     let (user, revision) = ("root".to_owned(), replica.image().kv_auth().revision());
     Command::AsUser(KvCaller { user, revision }, Box::new(command))

@@ -96,7 +96,7 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
         error_of(kv.put(Request::new(put_request("a", "1"))).await),
         failure(Code::InvalidArgument, "etcdserver: user name is empty")
     );
-    for (name, password) in [("root", "wrong"), ("root", ""), ("none", "secret"), ("", "")] {
+    for (name, password) in [("root", "wrong"), ("root", ""), ("unknown", "secret"), ("", "")] {
         assert_eq!(
             error_of(log_in(&auth, name, password).await),
             failure(
@@ -122,11 +122,11 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
 
     let no_password = AuthUserAddRequest {
         options: Some(UserAddOptions { no_password: true }),
-        ..add("bare", "x")
+        ..add("nopass", "x")
     };
     auth.user_add(with_token(&token, no_password)).await.unwrap();
     assert_eq!(
-        error_of(log_in(&auth, "bare", "x").await),
+        error_of(log_in(&auth, "nopass", "x").await),
         (
             Code::Unknown,
             "auth: authentication failed, password was given for no password user".to_owned()
@@ -180,7 +180,7 @@ async fn kv_requests_need_permission_for_their_keys() {
         ("one", range("a", "n"), Err(())),
         ("one", range("a", "\0"), Err(())),
         ("root", range("a", "\0"), Ok(3)),
-        ("none", range("a", ""), Err(())),
+        ("unknown", range("a", ""), Err(())),
         ("", range("a", ""), Err(())),
     ];
     for (user, mut request, want) in reads {
@@ -237,11 +237,11 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
         denied()
     );
     assert_eq!(
-        error_of(auth.user_get(request_as("root", get("none"))).await),
+        error_of(auth.user_get(request_as("root", get("unknown"))).await),
         failure(Code::FailedPrecondition, "etcdserver: user name not found")
     );
     assert_eq!(
-        error_of(auth.role_get(request_as("root", role("none"))).await),
+        error_of(auth.role_get(request_as("root", role("unknown"))).await),
         failure(Code::FailedPrecondition, "etcdserver: role name not found")
     );
     let perm = auth
@@ -324,7 +324,7 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
 }
 
 #[tokio::test]
-async fn the_quota_also_applies_to_users() {
+async fn a_full_quota_rejects_puts_but_not_deletes_of_an_authenticated_user() {
     let replica = TestReplica::new();
     enable_auth(&replica);
     replica.set_free_quota(0);
@@ -450,7 +450,7 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
         .await
         .unwrap();
     assert!(log_in(&auth, "two", "").await.is_err());
-    log_in(&auth, "two", "U*U").await.expect("the hashed password");
+    log_in(&auth, "two", "U*U").await.expect("U*U matches HASHED");
 
     let change = |hashed_password: &str| AuthUserChangePasswordRequest {
         name: "one".to_owned(),
@@ -464,14 +464,14 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
         error_of(auth.user_change_password(request_as("root", change("?"))).await),
         invalid
     );
-    log_in(&auth, "one", "U*U").await.expect("the hashed password");
+    log_in(&auth, "one", "U*U").await.expect("U*U matches HASHED");
 }
 
 #[tokio::test]
-async fn bcrypt_waits_until_every_replica_supports_it_and_older_hashes_keep_working() {
+async fn bcrypt_is_used_only_once_every_replica_supports_it_and_older_hashes_keep_working() {
     use quorate_kv::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
     let replica = TestReplica::at_first_feature_level();
-    let raise = |level| {
+    let raise_feature_level = |level| {
         assert!(matches!(
             replica.apply(&Command::RaiseFeatureLevel { level }),
             Ok(Ok(_))
@@ -484,14 +484,14 @@ async fn bcrypt_waits_until_every_replica_supports_it_and_older_hashes_keep_work
         TaskTracker::new(),
         Handle::current(),
     );
-    raise(ETCD_OPERATIONS - 1);
+    raise_feature_level(ETCD_OPERATIONS - 1);
     enable_auth(&replica);
     let added = auth.user_add(request_as("root", add_hashed("old", HASHED))).await;
     assert_eq!(error_of(added).0, Code::FailedPrecondition);
     auth.user_add(request_as("root", add("old", "secret")))
         .await
         .unwrap();
-    raise(ETCD_OPERATIONS);
+    raise_feature_level(ETCD_OPERATIONS);
     auth.user_add(request_as("root", add("new", "secret")))
         .await
         .unwrap();

@@ -1,9 +1,9 @@
 //! Signed auth tokens.
 //!
-//! Issuing or changing a token requires the cluster's secret, and every replica can verify one locally.
+//! A token cannot be forged or altered without the cluster's secret, and every replica verifies it locally.
 //! etcd's simple token is a number that every member must remember. This token contains the user, the auth
 //! revision of the login and the issue time, so it also works at a new leader or at a replica that missed the
-//! login. [`super::expiry`] decides whether it has expired, and the guard checks that its user still exists.
+//! login. [`super::expiry`] decides whether it has expired, and [`super::guard`] checks that its user exists.
 //!
 //! A token is hexadecimal, because it is sent in a header. It consists of a format byte (1), the issue time
 //! (8 bytes, big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user name, and an
@@ -17,7 +17,7 @@ pub(super) const HEADERS: [&str; 2] = ["token", "authorization"];
 
 const FORMAT: u8 = 1;
 /// The size of the fields before the user name.
-const HEADER_BYTES: usize = 17;
+const PREFIX_BYTES: usize = 17;
 const MAC_BYTES: usize = 32;
 
 /// A token whose signature has been verified.
@@ -34,7 +34,7 @@ fn key(secret: &KvSecret) -> hmac::Key {
 }
 
 pub(super) fn issue(secret: &KvSecret, caller: &KvCaller, now_ms: u64) -> String {
-    let mut token = Vec::with_capacity(HEADER_BYTES + caller.user.len() + MAC_BYTES);
+    let mut token = Vec::with_capacity(PREFIX_BYTES + caller.user.len() + MAC_BYTES);
     token.push(FORMAT);
     token.extend_from_slice(&now_ms.to_be_bytes());
     token.extend_from_slice(&caller.revision.to_be_bytes());
@@ -49,7 +49,7 @@ pub(super) fn claimed_user(token: &str) -> Option<Vec<u8>> {
     let token = base16ct::lower::decode_vec(token).ok()?;
     Some(
         token
-            .get(HEADER_BYTES..token.len().checked_sub(MAC_BYTES)?)?
+            .get(PREFIX_BYTES..token.len().checked_sub(MAC_BYTES)?)?
             .to_vec(),
     )
 }
@@ -59,8 +59,8 @@ pub(super) fn verify(secret: &KvSecret, token: &str) -> Option<Token> {
     let token = base16ct::lower::decode_vec(token).ok()?;
     let (payload, mac) = token.split_at_checked(token.len().checked_sub(MAC_BYTES)?)?;
     hmac::verify(&key(secret), payload, mac).ok()?;
-    let (header, user) = payload.split_at_checked(HEADER_BYTES)?;
-    let (format, numbers) = header.split_first()?;
+    let (prefix, user) = payload.split_at_checked(PREFIX_BYTES)?;
+    let (format, numbers) = prefix.split_first()?;
     if *format != FORMAT {
         return None;
     }

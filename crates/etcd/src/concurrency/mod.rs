@@ -3,9 +3,9 @@
 //!
 //! As in etcd, each waiter has a key that is attached to a lease ([`queue`]), and a linearizable operation
 //! confirms that key before the call succeeds. If the client disconnects or times out, its key is deleted,
-//! even if it was still being written. A leader change interrupts no wait: a waiter rechecks this replica's
-//! local state when its own key or its predecessor's key changes. Unlike in etcd, the number of waiters is
-//! bounded, and a waiter whose key is deleted fails at once instead of when it reaches the front.
+//! even if it was still being written. A Raft leader change interrupts no wait: a waiter rechecks this
+//! replica's local state when its own key or its predecessor's key changes. Unlike in etcd, the number of
+//! waiters is bounded, and a waiter whose key is deleted fails at once instead of when it reaches the front.
 //!
 //! Reads and writes go through `KV` and `Lease` with the caller's token. So a user needs permission to read
 //! the queue and to write its own key. If the user may no longer delete that key, it stays until its lease
@@ -61,7 +61,6 @@ pub(crate) struct WaitQueues<R> {
 /// A request to acquire a lock or to campaign in an election.
 #[derive(Debug, Clone)]
 pub(crate) struct Waiter {
-    /// The name of the lock or election.
     pub(crate) name: Bytes,
     /// The lease id, or 0 to grant a new lease.
     pub(crate) lease: i64,
@@ -74,7 +73,6 @@ pub(crate) struct Waiter {
 pub(crate) struct Acquired {
     pub(crate) entry: QueueEntry,
     pub(crate) lease: i64,
-    /// The header of the transaction that enqueued the waiter.
     pub(crate) enqueue_header: ResponseHeader,
     /// The header of the response that confirmed that the waiter is first.
     pub(crate) header: ResponseHeader,
@@ -223,7 +221,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
         let mut watched: Option<Bytes> = None;
         loop {
             // Read the state after subscribing, so that no later change is missed.
-            // The image is dropped at once, and not held while waiting.
+            // The view of the state (`local_image`) is dropped at once, and not held while waiting.
             let position = entry.position_in(&self.kv.replica.local_image()?);
             match position.map_err(error::rejected)? {
                 QueuePosition::Lost => return Err(error::concurrency(ConcurrencyError::SessionExpired)),
@@ -246,7 +244,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
             .ok_or_else(|| error::concurrency(ConcurrencyError::SessionExpired))
     }
 
-    /// Tries to revoke the lease that was granted for the waiter, or else to delete its key.
+    /// After a failure, revokes the lease that was granted for the waiter or, without one, deletes its key.
     async fn clean_up(&self, metadata: &MetadataMap, entry: Option<QueueEntry>, lease: Option<i64>) {
         let cleanup = async {
             match (lease, entry) {
@@ -319,7 +317,6 @@ impl<R: ReplicaApi> WaitQueues<R> {
     }
 }
 
-/// Builds an internal request with the caller's metadata.
 fn request_with<T>(metadata: &MetadataMap, request: T) -> Request<T> {
     let mut request = Request::new(request);
     request.metadata_mut().clone_from(metadata);
@@ -332,7 +329,6 @@ fn into_message<T>(result: Result<Response<T>, Status>) -> Result<T, Status> {
         .map_err(error::from_internal_call)
 }
 
-/// Sleeps for `duration`, or forever if it is `None`.
 async fn sleep_or_pend(duration: Option<Duration>) {
     match duration {
         Some(duration) => sleep(duration).await,

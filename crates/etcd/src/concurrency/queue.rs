@@ -21,18 +21,16 @@ use crate::convert::unsigned;
 /// The keys of one lock or election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Queue {
-    /// The prefix of all keys in the queue.
     pub(crate) prefix: Bytes,
-    /// The exclusive end of their range.
+    /// The exclusive end of the key range that starts at `prefix`.
     pub(crate) end: Bytes,
 }
 
 /// A waiter's entry in a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct QueueEntry {
-    /// The lock or election that the waiter queues for.
     pub queue: Queue,
-    /// The waiter's key.
     pub key: Bytes,
     /// The key's create revision. The waiter with the lowest is first.
     pub create_revision: i64,
@@ -40,18 +38,16 @@ pub struct QueueEntry {
 
 /// The result of joining a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct Enqueued {
-    /// The header of the transaction.
     pub header: ResponseHeader,
     /// The create revision of the waiter's key.
     pub create_revision: i64,
     /// The key's value, if the key existed already.
     existing_value: Option<Bytes>,
-    /// Whether the waiter has no predecessor.
     pub is_first: bool,
 }
 
-/// A waiter's position in its queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum QueuePosition {
     First,
@@ -66,7 +62,7 @@ impl Queue {
     pub fn of(name: &[u8]) -> Self {
         Self {
             prefix: [name, b"/"].concat().into(),
-            end: [name, b"0"].concat().into(),
+            end: [name, b"0"].concat().into(), // "0" is the byte after "/".
         }
     }
 
@@ -77,7 +73,6 @@ impl Queue {
         [&self.prefix, number.as_bytes()].concat().into()
     }
 
-    /// A read of the first waiter's key.
     pub(crate) fn first(&self) -> RangeRequest {
         RangeRequest {
             key: self.prefix.clone(),
@@ -109,7 +104,7 @@ impl Enqueued {
             .is_some_and(|existing| existing != value)
     }
 
-    /// Parses the response to [`Queue::enqueue`]. `None` if it has another shape.
+    /// Parses the response to [`Queue::enqueue`]. `None` if it lacks the expected reads.
     pub fn of(response: TxnResponse) -> Option<Self> {
         let header = response.header?;
         let mut ranges = response.responses.into_iter().filter_map(|op| match op.response {
@@ -133,7 +128,7 @@ impl Enqueued {
 }
 
 impl QueueEntry {
-    /// The waiter's position in `image`.
+    /// The waiter's position in `image`, a read-only view of the state.
     pub(super) fn position_in(&self, image: &Image) -> Result<QueuePosition, Rejection> {
         let create_revision = unsigned(self.create_revision);
         let own = KvRange {

@@ -60,7 +60,7 @@ async fn waiters_acquire_the_lock_in_request_order() {
     assert_eq!(header.revision, 7);
     assert_eq!(acquired(second.await.unwrap()), (7, bytes("l/2")));
     assert!(!third.is_finished());
-    // An expiry has the same effect as this revocation.
+    // Revoking the lease releases the lock, as its expiry would.
     fixture
         .replica
         .apply_all([Command::Kv(KvCommand::RevokeLease { lease: 2 })]);
@@ -90,7 +90,8 @@ async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
     let fixture = Fixture::with_leases(&[1]);
     let cancelled = CancellationToken::new();
     cancelled.cancel();
-    for (lease, leases) in [(1, 1), (0, 1)] {
+    // Lease 0 makes the server grant a lease for the waiter.
+    for (lease, remaining_leases) in [(1, 1), (0, 1)] {
         let waiter = Waiter {
             name: bytes("l"),
             lease,
@@ -104,7 +105,7 @@ async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
         assert!(!fixture.has("l/1"));
         assert_eq!(
             fixture.replica.image().kv_leases().iter().count(),
-            leases,
+            remaining_leases,
             "only the client's lease remains; a lease granted for the waiter is revoked"
         );
     }
@@ -198,7 +199,7 @@ async fn shutdown_fails_waiters_and_deletes_their_keys() {
 #[tokio::test]
 async fn a_lock_needs_permission_for_its_keys() {
     let fixture = Fixture::with_leases(&[1, 2]);
-    enable_auth(&fixture.replica);
+    enable_auth(&fixture.replica); // The user "one" may read the keys a..m, and write a..c.
     let lock_as = |user: &str, name: &str, lease| {
         let name = bytes(name);
         spawn_lock(&fixture, request_as(user, LockRequest { name, lease }))

@@ -9,7 +9,7 @@ use quorate_machine::Image;
 use quorate_replica::KvSpace;
 use quorate_types::NodeId;
 
-/// The alarms that the replica `member` reports, ascending.
+/// The sorted alarms that the replica `member` reports, given its state (`image`) and its quota usage.
 pub(crate) fn active(image: &Image, member: NodeId, space: &KvSpace) -> Vec<KvAlarm> {
     let mut alarms = image.kv_alarms();
     alarms.extend(space.is_full().then_some(KvAlarm {

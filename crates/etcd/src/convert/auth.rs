@@ -34,7 +34,7 @@ pub(crate) fn revoke_permission(request: &AuthRoleRevokePermissionRequest) -> Kv
     }
 }
 
-/// Converts a role's stored permissions. The root role can access everything without any permission.
+/// Converts a role's stored permissions. The root role needs none, so its list may be empty.
 pub(crate) fn permissions(permissions: &[KvPermission]) -> Vec<Permission> {
     let permission = |permission: &KvPermission| Permission {
         perm_type: match permission.access {

@@ -69,7 +69,8 @@ mod tests {
         use KvRelation::{Equal, Greater, Less, NotEqual};
         let value = || Bytes::from_static(b"v");
         let cases = [
-            // Milvus leaves out both enums and gives a version of 0.
+            // Each case is (CompareResult number, CompareTarget number, operand, expected conversion).
+            // Milvus omits both enums, which then default to `Equal` and `Version`.
             (0, 0, Some(TargetUnion::Version(0)), (Equal, Operand::Version(0))),
             (
                 1,
@@ -85,7 +86,7 @@ mod tests {
                 (NotEqual, Operand::Value(value())),
             ),
             (0, 4, Some(TargetUnion::Lease(-7)), (Equal, Operand::Lease(-7))),
-            // An operand of another target.
+            // A missing operand, or one that does not match the target.
             (0, 0, None, (Equal, Operand::Version(0))),
             (0, 1, Some(TargetUnion::Version(9)), (Equal, Operand::Create(0))),
             (0, 2, Some(TargetUnion::Lease(9)), (Equal, Operand::Mod(0))),

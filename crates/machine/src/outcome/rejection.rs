@@ -94,7 +94,7 @@ rejections! {
         CollectionAliasConflict { database: scope, name: name, why: rule }
         PartitionNotFound { collection: scope, name: name }
         PartitionLimit { collection: scope }
-        PartitionFixed { collection: scope, name: name, why: rule }
+        PartitionProtected { collection: scope, name: name, why: rule } = PartitionFixed
         CapacityLimit {}
         AliasNotFound { database: scope, name: name }
         AliasExists { database: scope, name: name, collection: other }
@@ -119,10 +119,10 @@ rejections! {
         IndexExists { collection: scope, name: name, why: rule }
         SegmentNotFound { collection: bound, segment: number }
         ChannelNotFound { collection: number, shard: bound }
-        ChannelNotHeld { collection: number, shard: bound }
+        ChannelNotAssigned { collection: number, shard: bound } = ChannelNotHeld
         SegmentState { segment: number, is: rule, wanted: bound }
-        SegmentAssigned { segment: number, until: bound }
-        SegmentBehind { segment: number, checkpoint: bound }
+        SegmentHasAllocations { segment: number, until: bound } = SegmentAssigned
+        SegmentCheckpointStale { segment: number, checkpoint: bound } = SegmentBehind
         SegmentChanged { segment: number }
         SegmentExists { segment: number }
         SegmentBinlogLimit { segment: number }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use quorate_coordinator::{
-    AliasConflict, CollectionId, CoordinatorRejection, DatabaseId, FixedPartition, IndexConflict, IndexId,
-    IndexReply, IndexRule, LeaseId, NameKind, NameRule, PartitionId, QueryReplicaId, QueryReply, RoleStatus,
-    SchemaRule, SegmentId, SegmentState, Shard, WorkerId,
+    AliasConflict, CollectionId, CoordinatorRejection, DatabaseId, IndexConflict, IndexId, IndexReply,
+    IndexRule, LeaseId, NameKind, NameRule, PartitionId, PartitionProtection, QueryReplicaId, QueryReply,
+    RoleStatus, SchemaRule, SegmentId, SegmentState, Shard, WorkerId,
 };
 use quorate_format::v1::RefusalCode as Code;
 use quorate_kv::{
@@ -155,10 +155,10 @@ fn rejections() -> Vec<Rejection> {
         CoordinatorRejection::TransferredNodeLimit;
         CoordinatorRejection::SegmentNotFound { collection: CollectionId(1), segment: SegmentId(2) };
         CoordinatorRejection::ChannelNotFound { collection: CollectionId(1), shard: 2 };
-        CoordinatorRejection::ChannelNotHeld { collection: CollectionId(1), shard: 2 };
+        CoordinatorRejection::ChannelNotAssigned { collection: CollectionId(1), shard: 2 };
         CoordinatorRejection::SegmentState { segment: SegmentId(1), is: SegmentState::Growing, wanted: SegmentState::Flushed };
-        CoordinatorRejection::SegmentAssigned { segment: SegmentId(1), until: LogTime(2) };
-        CoordinatorRejection::SegmentBehind { segment: SegmentId(1), checkpoint: u64::MAX };
+        CoordinatorRejection::SegmentHasAllocations { segment: SegmentId(1), until: LogTime(2) };
+        CoordinatorRejection::SegmentCheckpointStale { segment: SegmentId(1), checkpoint: u64::MAX };
         CoordinatorRejection::SegmentChanged { segment: SegmentId(1) };
         CoordinatorRejection::SegmentExists { segment: SegmentId(1) };
         CoordinatorRejection::SegmentBinlogLimit { segment: SegmentId(1) };
@@ -209,8 +209,8 @@ fn rejections() -> Vec<Rejection> {
             why,
         }
     }));
-    all.extend(for_each(FixedPartition::ALL, |why| {
-        CoordinatorRejection::PartitionFixed {
+    all.extend(for_each(PartitionProtection::ALL, |why| {
+        CoordinatorRejection::PartitionProtected {
             collection: collection(),
             name: name(),
             why,

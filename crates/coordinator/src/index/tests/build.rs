@@ -1,4 +1,5 @@
-//! Tests of build tasks, their results and their failures.
+//! Tests of index build tasks. `progress()` formats "STATE indexed_rows/total_rows last_failure", and
+//! `report_status` returns false for a stale report. A worker reports `Held` when it starts a task.
 
 use quorate_state::PageRequest;
 use quorate_types::limits::{INDEX_FAILURES_MAX, INDEX_FILES_MAX, JOB_STEP_OBJECTS_MAX};
@@ -109,7 +110,7 @@ fn build_that_kills_its_workers_is_abandoned() {
 }
 
 #[test]
-fn backlog_of_a_new_index_is_scheduled_in_steps_and_after_new_segments() {
+fn new_segments_are_indexed_before_those_that_predate_the_index() {
     let mut scenario = Scenario::new();
     let old: Vec<_> = (0..=JOB_STEP_OBJECTS_MAX)
         .map(|_| scenario.flush(5_000))
@@ -120,7 +121,7 @@ fn backlog_of_a_new_index_is_scheduled_in_steps_and_after_new_segments() {
     };
     assert_eq!(scenario.tasks(), 0);
     let new = scenario.flush(5_000);
-    assert_eq!(scenario.run_jobs(), 2);
+    assert_eq!(scenario.run_jobs(), 2, "the backlog needs two job steps");
     assert_eq!(scenario.tasks(), old.len() + 1);
     let image = scenario.log.image();
     let mut unassigned = image.unassigned_work(WorkKind::IndexTask);
@@ -139,17 +140,17 @@ fn drops_and_compactions_remove_tasks_and_results() {
     // Each case removes something: segments by a drop or a compaction, the index, or the collection.
     for case in ["dropped", "compacted", "index", "collection"] {
         let (mut scenario, index) = Scenario::indexed();
-        let (built, held) = (scenario.flush(5_000), scenario.flush(5_000));
-        for segment in [built, held] {
+        let (built, building) = (scenario.flush(5_000), scenario.flush(5_000));
+        for segment in [built, building] {
             scenario.assign_task(scenario.task(segment, index));
         }
         assert!(scenario.report_status(scenario.task(built, index), WorkStatus::Built(files(1))));
-        let gone = [built, held].map(|id| {
+        let dropped = [built, building].map(|id| {
             let mut segment = scenario.segment(id);
             segment.state = SegmentState::Dropped;
             segment
         });
-        let output = new_segment(scenario.collection, SegmentId(held.0 + 1), 9_000);
+        let output = new_segment(scenario.collection, SegmentId(building.0 + 1), 9_000);
         match case {
             "index" => assert!(scenario.log.apply(&drop_index("vector")).is_ok()),
             "collection" => {
@@ -161,15 +162,16 @@ fn drops_and_compactions_remove_tasks_and_results() {
                 assert!(scenario.log.apply(&Command::DropCollection(drop)).is_ok());
             }
             _ => scenario.log.change(|txn| {
-                gone.iter()
+                dropped
+                    .iter()
                     .for_each(|segment| data::segment_tables::put(txn, segment));
                 if case == "compacted" {
                     txn.next_id();
                     data::segment_tables::put(txn, &output);
-                    let (inputs, outputs) = (&gone[..], std::slice::from_ref(&output));
+                    let (inputs, outputs) = (&dropped[..], std::slice::from_ref(&output));
                     segment_event::publish(txn, SegmentEvent::Compacted { inputs, outputs });
                 } else {
-                    for segment in &gone {
+                    for segment in &dropped {
                         segment_event::publish(txn, SegmentEvent::Dropped(segment));
                     }
                 }
@@ -182,7 +184,8 @@ fn drops_and_compactions_remove_tasks_and_results() {
             image.index_results(scenario.collection, built).is_empty(),
             "{case}"
         );
-        let task = scenario.task(held, index);
+        // A retired task is obsolete, but exists until its worker responds.
+        let task = scenario.task(building, index);
         assert!(
             image
                 .work_state(task)
@@ -233,11 +236,11 @@ fn segments_are_listed_in_pages_or_by_their_ids() {
         (states(&second.items), second.next_token.as_str()),
         (vec![last], "")
     );
-    let named = list(&[ids[2], ids[1], ids[2], SegmentId(999)], 1, "");
-    assert_eq!(states(&named.items), want[1..2]);
-    let named = list(&[ids[2], ids[1]], 1, &named.next_token);
+    let by_id = list(&[ids[2], ids[1], ids[2], SegmentId(999)], 1, "");
+    assert_eq!(states(&by_id.items), want[1..2]);
+    let by_id = list(&[ids[2], ids[1]], 1, &by_id.next_token);
     assert_eq!(
-        (states(&named.items), named.next_token.as_str()),
+        (states(&by_id.items), by_id.next_token.as_str()),
         (want[2..].to_vec(), "")
     );
 }

@@ -1,4 +1,5 @@
-//! Table tests of creating, altering and dropping indexes.
+//! Table tests of creating, altering and dropping indexes. `check` runs cases of (label, setup commands,
+//! command under test, expected reply or error). The indexed field is called `vector`.
 
 use super::*;
 use crate::fixture::check_with_assignments as check;
@@ -17,12 +18,12 @@ fn field_has_one_index_and_create_is_idempotent() {
     let created = "Index(Created { id: IndexId(4) })";
     let no_collection = "there is no collection \"books\" in database \"default\"";
     let no_index = "there is no index \"v\" in collection \"books\"";
-    let fixed =
+    let needs_rebuild =
         "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again";
     check(vec![
-        ("new", books(), create_index("v", |_| ()), created),
+        ("a new index", books(), create_index("v", |_| ()), created),
         (
-            "by alias",
+            "create through a collection alias",
             vec![create("books"), create_alias("b", "books")],
             create_index("", |create| create.collection = "b".into()),
             created,
@@ -86,7 +87,7 @@ fn field_has_one_index_and_create_is_idempotent() {
             no_collection,
         ),
         (
-            "altered",
+            "altering a serving parameter",
             indexed(),
             alter_index("vector", &[("mmap.enabled", "true")]),
             "Index(Altered)",
@@ -95,7 +96,7 @@ fn field_has_one_index_and_create_is_idempotent() {
             "altering a build parameter",
             indexed(),
             alter_index("vector", &[("M", "8")]),
-            &format!("the index is not valid, \"M\": {fixed}"),
+            &format!("the index is not valid, \"M\": {needs_rebuild}"),
         ),
         (
             "altering to an invalid value",
@@ -116,7 +117,7 @@ fn field_has_one_index_and_create_is_idempotent() {
             no_collection,
         ),
         (
-            "dropped",
+            "drop an existing index",
             indexed(),
             drop_index("vector"),
             "Index(Dropped { existed: true })",

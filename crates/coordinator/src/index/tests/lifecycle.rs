@@ -6,16 +6,16 @@ use quorate_state::PageRequest;
 use super::*;
 use crate::index::progress::SegmentIndex;
 
-/// A random event. A `usize` selects one of the objects that it can apply to.
+/// A random event. A `usize` selects the segment, job or task; the `u8` selects the reported status.
 #[derive(Debug, Clone, Copy)]
 enum Event {
     Flush(u64),
-    Drop(usize),
+    DropSegment(usize),
     Compact(usize),
     CreateIndex,
     AlterIndex,
     DropIndex,
-    Step(usize),
+    StepJob(usize),
     Assign(usize),
     Report(usize, u8),
     WorkerDies,
@@ -24,12 +24,12 @@ enum Event {
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         4 => prop::sample::select(vec![9, 5_000, 6_000]).prop_map(Event::Flush),
-        1 => any::<usize>().prop_map(Event::Drop),
+        1 => any::<usize>().prop_map(Event::DropSegment),
         1 => any::<usize>().prop_map(Event::Compact),
         2 => Just(Event::CreateIndex),
         1 => Just(Event::AlterIndex),
         1 => Just(Event::DropIndex),
-        4 => any::<usize>().prop_map(Event::Step),
+        4 => any::<usize>().prop_map(Event::StepJob),
         5 => any::<usize>().prop_map(Event::Assign),
         6 => (any::<usize>(), any::<u8>()).prop_map(|(at, status)| Event::Report(at, status)),
         1 => Just(Event::WorkerDies),
@@ -46,7 +46,6 @@ impl Scenario {
         all.iter().map(segment).collect()
     }
 
-    /// Replaces a segment with another, or drops it.
     fn replace(&mut self, mut old: Segment, output_rows: Option<u64>) {
         old.state = SegmentState::Dropped;
         let collection = self.collection;
@@ -70,7 +69,7 @@ impl Scenario {
         let nth = |at: usize, count: usize| (count > 0).then(|| at % count);
         match event {
             Event::Flush(rows) => drop(self.flush(rows)),
-            Event::Drop(at) | Event::Compact(at) => {
+            Event::DropSegment(at) | Event::Compact(at) => {
                 let output_rows = matches!(event, Event::Compact(_)).then_some(7_000);
                 let all = self.flushed();
                 if let Some(at) = nth(at, all.len()) {
@@ -80,7 +79,7 @@ impl Scenario {
             Event::CreateIndex => assert!(self.log.apply(&create_index("", |_| ())).is_ok()),
             Event::AlterIndex => drop(self.log.apply(&alter_index("vector", &[("mmap.enabled", "1")]))),
             Event::DropIndex => assert!(self.log.apply(&drop_index("vector")).is_ok()),
-            Event::Step(at) => {
+            Event::StepJob(at) => {
                 let all: Vec<_> = image.jobs().collect();
                 if let Some(at) = nth(at, all.len()) {
                     assert!(self.log.apply(&Command::Work(WorkCommand::Step(all[at]))).is_ok());
@@ -131,7 +130,7 @@ proptest! {
         scenario.apply_event(Event::CreateIndex);
         scenario.apply_event(Event::AlterIndex);
         scenario.run_jobs();
-        // Finish the assigned tasks, including retired ones, and then the unassigned ones.
+        // Finish the assigned tasks, including obsolete ones, and then the unassigned ones.
         while let Some(assignment) = scenario.log.image().assignments(WorkerId(scenario.session.0)).next() {
             scenario.report_status(assignment.work, WorkStatus::Built(files(1)));
         }

@@ -1,6 +1,6 @@
 //! Tests of what is served while segments, partitions, groups and nodes change. In `served()`, "2: 10 (20)
 //! 30x" is a replica with 2 shard leaders and segments of 10 rows (served), 20 (not loaded yet) and 30 (being
-//! released).
+//! released). `percent()` is the loading progress. A node is given as (name, declared resource group).
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,17 @@ use crate::handlers::segment_event::publish;
 use crate::object_id::SegmentId;
 use crate::query::handoff::index_changed;
 use crate::query::load::QueryReplica;
-use crate::query::read::Served;
+use crate::query::read::ServedCount;
 use crate::session::Session;
 use crate::work::command::WorkCommand;
 use crate::work::item::WorkKind;
 
 #[test]
 fn segment_flushed_during_a_load_is_served_exactly_once() {
-    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", ""), ("q3", "")]);
+    let mut scenario = Scenario::new(&[("q1", ""), ("q2", ""), ("q3", "")]);
     let count = quorate_types::limits::JOB_STEP_OBJECTS_MAX as u64 + 10;
     for _ in 0..count {
-        scenario.flushed("_default", 1);
+        scenario.put_segment("_default", 1);
     }
     scenario.run(&load(2));
     assert_eq!(
@@ -40,14 +40,14 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
     }
     assert_eq!(scenario.image().jobs().count(), 2);
     let late = scenario.flush("_default", 1);
-    scenario.settle();
+    scenario.run_until_idle();
     let image = scenario.image();
     let load = image.load(scenario.books).expect("the collection is loaded");
     let progress = image.load_progress(&load);
     let (wanted, served) = (2 * (count + 1), 2 * (count + 1));
     assert_eq!(
         progress.partitions,
-        BTreeMap::from([(late.partition, Served { wanted, served })])
+        BTreeMap::from([(late.partition, ServedCount { wanted, served })])
     );
     assert_eq!(
         (
@@ -60,10 +60,10 @@ fn segment_flushed_during_a_load_is_served_exactly_once() {
 
 #[test]
 fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
-    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
+    let mut scenario = Scenario::new(&[("q1", ""), ("q2", "")]);
     scenario.flush("_default", 10);
     scenario.run(&load(2));
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(
         (scenario.served(), scenario.percent()),
         (vec!["2: 10".into(), "2: 10".into()], 100)
@@ -73,7 +73,7 @@ fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
         (scenario.served(), scenario.percent()),
         (vec!["2: 10 (20)".into(), "2: 10 (20)".into()], 100)
     );
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 10 20", "2: 10 20"]);
     // A restarted node must load everything again.
     scenario.run(&open_session("q1"));
@@ -86,7 +86,7 @@ fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
         (scenario.served(), scenario.percent()),
         (vec!["2: 10 20".into(), "2: 10 20".into()], 100)
     );
-    // A restarted node leads its shards again only once it has loaded the rows that no other node holds.
+    // Only the shard leaders serve the new segment. After a restart, q1 serves it again once it reports.
     scenario.flush("p", 30);
     assert_eq!(scenario.percent(), 100);
     scenario.run(&open_session("q1"));
@@ -100,21 +100,24 @@ fn a_node_restart_interrupts_serving_but_a_flush_does_not() {
 
 #[test]
 fn each_replica_serves_compaction_inputs_until_the_outputs_are_loaded() {
-    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
+    let mut scenario = Scenario::new(&[("q1", ""), ("q2", "")]);
     let small = [1, 2, 4].map(|rows| scenario.flush("_default", rows));
     scenario.run(&load(2));
-    scenario.settle();
-    let outputs = [scenario.flushed("_default", 30), scenario.flushed("_default", 40)];
+    scenario.run_until_idle();
+    let outputs = [
+        scenario.put_segment("_default", 30),
+        scenario.put_segment("_default", 40),
+    ];
     scenario.compact(&small[..2], &outputs);
     assert_eq!(
         (scenario.served(), scenario.percent()),
         (vec!["2: 1 2 4 (30) (40)".to_owned(); 2], 100)
     );
-    scenario.place();
+    scenario.assign_all();
     scenario.report_all(&["q1"]);
     assert_eq!(scenario.served(), ["2: 1x 2x 4 30 40", "2: 1 2 4 (30) (40)"]);
     // The next compaction takes an input that one of the replicas has not loaded yet.
-    let last = scenario.flushed("_default", 500);
+    let last = scenario.put_segment("_default", 500);
     scenario.compact(
         &[small[2].clone(), outputs[0].clone()],
         std::slice::from_ref(&last),
@@ -124,22 +127,22 @@ fn each_replica_serves_compaction_inputs_until_the_outputs_are_loaded() {
         ["2: 1x 2x 4 30 40 (500)", "2: 1 2 4 30x (40) (500)"]
     );
     assert_eq!(scenario.percent(), 100);
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 40 500", "2: 40 500"]);
     // All rows were deleted, so the compaction has no outputs.
     scenario.compact(&[last], &[]);
     assert_eq!(scenario.served(), ["2: 40 500x", "2: 40 500x"]);
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 40", "2: 40"]);
 }
 
 #[test]
 fn dropping_a_compaction_output_retires_its_inputs() {
-    let mut scenario = Scenario::begin(&[("q1", "")]);
+    let mut scenario = Scenario::new(&[("q1", "")]);
     let old = scenario.flush("p", 1);
     scenario.run(&load(1));
-    scenario.settle();
-    let new = scenario.flushed("p", 30);
+    scenario.run_until_idle();
+    let new = scenario.put_segment("p", 30);
     scenario.compact(&[old], std::slice::from_ref(&new));
     assert_eq!(scenario.served(), ["2: 1 (30)"]);
     let dropped = scenario.drop_segments(&[new]);
@@ -151,34 +154,34 @@ fn dropping_a_compaction_output_retires_its_inputs() {
 
 #[test]
 fn wait_for_compaction_outputs_is_bounded() {
-    let mut scenario = Scenario::begin(&[("q1", "")]);
+    let mut scenario = Scenario::new(&[("q1", "")]);
     let small: Vec<_> = (0..REPLACED_SEGMENTS_MAX + 2)
         .map(|_| scenario.flush("_default", 1))
         .collect();
     scenario.run(&load(1));
-    scenario.settle();
+    scenario.run_until_idle();
     let (first, rest) = small.split_at(REPLACED_SEGMENTS_MAX);
-    let new = scenario.flushed("_default", 30);
+    let new = scenario.put_segment("_default", 30);
     scenario.compact(first, std::slice::from_ref(&new));
-    let wanted = |scenario: &Scenario| {
+    let unretired_items = |scenario: &Scenario| {
         let image = scenario.image();
         let work_items = image.work_items(WorkKind::QuerySegment, scenario.books);
         work_items.filter(|(_, work_state)| !work_state.retired).count()
     };
     assert_eq!(
-        wanted(&scenario),
+        unretired_items(&scenario),
         small.len() + 1,
         "the inputs are served until the output is loaded"
     );
-    // This exceeds the limit by one.
-    let newest = scenario.flushed("_default", 40);
+    // One more input exceeds `REPLACED_SEGMENTS_MAX`, so all inputs are retired without waiting.
+    let newest = scenario.put_segment("_default", 40);
     scenario.compact(&[new, rest[0].clone()], std::slice::from_ref(&newest));
-    assert_eq!(wanted(&scenario), 2);
-    scenario.settle();
+    assert_eq!(unretired_items(&scenario), 2);
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 1 40"]);
 
     // The input is purged before any node has loaded its replacement.
-    let last = scenario.flushed("_default", 50);
+    let last = scenario.put_segment("_default", 50);
     scenario.compact(&rest[1..], std::slice::from_ref(&last));
     assert_eq!(scenario.served(), ["2: 1 40 (50)"]);
     let purge = Command::Data(DataCommand::PurgeSegments);
@@ -194,27 +197,27 @@ fn wait_for_compaction_outputs_is_bounded() {
 
 #[test]
 fn partitions_are_loaded_and_released_separately() {
-    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", "")]);
+    let mut scenario = Scenario::new(&[("q1", ""), ("q2", "")]);
     for (partition, rows) in [("_default", 1), ("p", 2), ("p", 3)] {
         scenario.flush(partition, rows);
     }
     scenario.run(&load_partition("p"));
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 2 3"]);
     scenario.flush("_default", 4);
     scenario.run(&load_partition("_default"));
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 1 2 3 4"]);
     scenario.run(&create_partition("books", "later"));
     scenario.flush("later", 5);
-    assert_eq!(scenario.served(), ["2: 1 2 3 4"], "only the named partitions");
+    assert_eq!(scenario.served(), ["2: 1 2 3 4"], "'later' is not loaded");
     scenario.run(&load(0));
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 1 2 3 4 5"]);
     scenario.run(&release(&["p"]));
     scenario.run(&create_partition("books", "last"));
     scenario.flush("last", 6);
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 1 4 5 6"]);
     // The segments of a dropped partition leave service one by one.
     let last = scenario.partition("last");
@@ -223,7 +226,7 @@ fn partitions_are_loaded_and_released_separately() {
         name: "last".into(),
         ..DropPartition::default()
     }));
-    let segments: Vec<_> = segment_rows(&scenario)
+    let segments: Vec<_> = all_segments(&scenario)
         .into_iter()
         .filter(|segment| segment.partition == last)
         .collect();
@@ -232,17 +235,17 @@ fn partitions_are_loaded_and_released_separately() {
             .log
             .change(|txn| publish(txn, SegmentEvent::Dropped(&dropped)));
     }
-    scenario.settle();
+    scenario.run_until_idle();
     assert_eq!(scenario.served(), ["2: 1 4 5"]);
     scenario.run(&drop_named("books"));
-    scenario.settle();
+    scenario.run_until_idle();
     let image = scenario.image();
     let left = [WorkKind::QueryChannel, WorkKind::QuerySegment]
         .map(|kind| image.work_items(kind, scenario.books).count());
     assert_eq!((left, image.loads().count()), ([0, 0], 0));
 }
 
-fn segment_rows(scenario: &Scenario) -> Vec<Segment> {
+fn all_segments(scenario: &Scenario) -> Vec<Segment> {
     scenario
         .log
         .clone()
@@ -251,7 +254,7 @@ fn segment_rows(scenario: &Scenario) -> Vec<Segment> {
 
 #[test]
 fn replicas_and_nodes_move_between_groups() {
-    let mut scenario = Scenario::begin(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
+    let mut scenario = Scenario::new(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
     let groups = |scenario: &Scenario| -> Vec<String> {
         let image = scenario.image();
         let group = |node: &Session| image.resource_group_of(node.work_as.expect("the node has a worker id"));
@@ -319,11 +322,11 @@ fn replicas_and_nodes_move_between_groups() {
 }
 
 #[test]
-fn a_finished_index_is_loaded_in_place() {
-    let mut scenario = Scenario::begin(&[("q1", "")]);
+fn a_segment_stays_served_while_it_is_reloaded_with_a_new_index() {
+    let mut scenario = Scenario::new(&[("q1", "")]);
     let segment = scenario.flush("_default", 7);
     scenario.run(&load(1));
-    scenario.settle();
+    scenario.run_until_idle();
     scenario
         .log
         .change(|txn| index_changed(txn, segment.collection, segment.id));

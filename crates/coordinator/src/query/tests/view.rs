@@ -26,6 +26,7 @@ const PARTITIONS: [&str; 2] = ["_default", "p"];
 /// The number of rows in a flushed segment.
 const ROWS: u64 = 6;
 
+/// A random step. The numbers are indexes that select a partition, a segment or a node.
 #[derive(Debug, Clone)]
 enum Step {
     /// Flushes a segment in this partition.
@@ -33,8 +34,7 @@ enum Step {
     /// Compacts flushed segments: the partition, the first input, and the numbers of inputs and outputs.
     Compact(usize, usize, usize, usize),
     DropSegment(usize),
-    /// Assigns all unassigned work.
-    Place,
+    Assign,
     /// This node, or every node, confirms or releases its assignments.
     Report(Option<usize>),
     /// Closes this node's session.
@@ -48,9 +48,10 @@ enum Step {
     Lose(usize),
     /// Runs one step of each background job.
     Jobs,
+    /// Loads this partition.
     Load(usize),
     Release(usize),
-    Replicas(u32),
+    SetReplicas(u32),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -60,7 +61,7 @@ fn step() -> impl Strategy<Value = Step> {
         6 => partition().prop_map(Step::Flush),
         6 => (partition(), any(), 1usize..4, 0usize..4).prop_map(|(a, b, c, d)| Step::Compact(a, b, c, d)),
         1 => any().prop_map(Step::DropSegment),
-        8 => Just(Step::Place),
+        8 => Just(Step::Assign),
         10 => prop::option::weighted(0.7, 0usize..4).prop_map(Step::Report),
         1 => (0usize..4).prop_map(Step::Stop),
         3 => (0usize..4).prop_map(Step::Start),
@@ -70,14 +71,14 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Jobs),
         1 => partition().prop_map(Step::Load),
         1 => partition().prop_map(Step::Release),
-        1 => (1u32..3).prop_map(Step::Replicas),
+        1 => (1u32..3).prop_map(Step::SetReplicas),
     ]
 }
 
 /// A cluster, its rows, and the views that its shard leaders have received.
 struct Model {
     scenario: Scenario,
-    /// The rows of each segment, including replaced ones.
+    /// The ids of the entities (rows) in each segment, including segments that a compaction replaced.
     rows: BTreeMap<SegmentId, Vec<u64>>,
     last_row: u64,
     /// The received views, by leader and shard.
@@ -94,8 +95,8 @@ fn full_view(image: &CoordinatorState, shard: Work) -> BTreeMap<SegmentId, Shard
 }
 
 impl Model {
-    fn begin() -> Self {
-        let scenario = Scenario::begin(&NODES.map(|node| (node, "")));
+    fn new() -> Self {
+        let scenario = Scenario::new(&NODES.map(|node| (node, "")));
         Self {
             notified_until: scenario.image().revision(),
             scenario,
@@ -120,7 +121,7 @@ impl Model {
     }
 
     /// Selects an assigned segment of some replica, and returns its work item and holder.
-    fn served(&self, at: usize) -> Option<(Work, WorkerId)> {
+    fn pick_assigned(&self, at: usize) -> Option<(Work, WorkerId)> {
         let image = self.scenario.image();
         let held = image.work_items(WorkKind::QuerySegment, self.scenario.books);
         let held: Vec<_> = held
@@ -186,7 +187,7 @@ impl Model {
                         .run(&Command::Data(DataCommand::DropSegments { collection, segments }));
                 }
             }
-            Step::Place => self.scenario.place(),
+            Step::Assign => self.scenario.assign_all(),
             Step::Report(node) => {
                 let only: Vec<_> = node.map(|node| NODES[node]).into_iter().collect();
                 self.scenario.report_all(&only);
@@ -217,7 +218,7 @@ impl Model {
                     .scenario
                     .image()
                     .session_of(WorkerKind::QueryNode, NODES[node]);
-                if let Some(((work, from), to)) = self.served(at).zip(to.and_then(|to| to.work_as)) {
+                if let Some(((work, from), to)) = self.pick_assigned(at).zip(to.and_then(|to| to.work_as)) {
                     let from = Some(from);
                     let moves = vec![WorkMove { work, from, to }];
                     self.scenario.run(&Command::Work(WorkCommand::Assign { moves }));
@@ -225,7 +226,7 @@ impl Model {
             }
             Step::Lose(at) => {
                 let image = self.scenario.image();
-                let held = self.served(at);
+                let held = self.pick_assigned(at);
                 let node = held.and_then(|(_, holder)| image.session(image.worker(holder)?.session?));
                 if let Some(((work, _), node)) = held.zip(node) {
                     let status = WorkStatus::Failed { why: "lost".into() };
@@ -247,7 +248,7 @@ impl Model {
             Step::Release(partition) => {
                 self.scenario.run(&release(&[PARTITIONS[partition]]));
             }
-            Step::Replicas(replicas) => {
+            Step::SetReplicas(replicas) => {
                 self.scenario.run(&load(replicas));
             }
         }
@@ -330,8 +331,8 @@ impl Model {
 }
 
 #[test]
-fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
-    let mut model = Model::begin();
+fn segments_without_a_work_item_are_listed_as_unavailable() {
+    let mut model = Model::new();
     let locations = |model: &mut Model, steps: &[Step]| {
         for step in steps {
             model.apply_step(step);
@@ -346,8 +347,8 @@ fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
         Step::Flush(0),
         Step::Flush(0),
         Step::Flush(1),
-        Step::Replicas(1),
-        Step::Place,
+        Step::SetReplicas(1),
+        Step::Assign,
         Step::Report(None),
     ];
     assert_eq!(locations(&mut model, &loaded), [SegmentLocation::Unavailable; 3]);
@@ -367,7 +368,7 @@ fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
         locations(&mut model, &[Step::DropSegment(0)]),
         [SegmentLocation::Unavailable]
     );
-    let served = locations(&mut model, &[Step::Jobs, Step::Place, Step::Report(None)]);
+    let served = locations(&mut model, &[Step::Jobs, Step::Assign, Step::Report(None)]);
     assert!(matches!(served[..], [SegmentLocation::Node(_)]), "{served:?}");
 }
 
@@ -383,9 +384,9 @@ proptest! {
 
     #[test]
     fn every_row_is_searched_once_and_leaders_have_the_current_view(steps in prop::collection::vec(step(), 1..60)) {
-        let mut model = Model::begin();
+        let mut model = Model::new();
         model.scenario.run(&load(2));
-        model.scenario.settle();
+        model.scenario.run_until_idle();
         model.send_updates();
         for step in &steps {
             model.apply_step(step);

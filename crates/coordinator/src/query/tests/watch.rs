@@ -1,4 +1,4 @@
-//! Checks that the state that a watcher builds from events matches what readers see.
+//! Tests that the shard leaders that a watcher derives from events equal those that a direct read returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn begin(image: &CoordinatorState) -> Self {
+    fn new(image: &CoordinatorState) -> Self {
         let mut watcher = Self {
             next: image.revision().next(),
             leaderships: BTreeMap::new(),
@@ -70,7 +70,7 @@ impl Watcher {
         }
     }
 
-    /// The live leaders of loaded replicas. A leader that stays wins over one that must release the shard.
+    /// The live leaders of loaded replicas. While a shard moves, its new leader overrides the leaving one.
     fn leaders(&self) -> BTreeMap<ShardKey, WorkerId> {
         let is_loaded = |replica| {
             self.load
@@ -88,11 +88,11 @@ impl Watcher {
 }
 
 fn remove_existing(all: &mut BTreeMap<(ShardKey, WorkerId), ShardLeadership>, key: &(ShardKey, WorkerId)) {
-    assert!(all.remove(key).is_some(), "a deleted leadership existed");
+    assert!(all.remove(key).is_some(), "deleted an unknown leadership");
 }
 
 fn assert_was_absent(before: Option<ShardLeadership>) {
-    assert_eq!(before, None, "a created leadership is new");
+    assert_eq!(before, None, "created a leadership that already exists");
 }
 
 fn close(scenario: &mut Scenario, name: &str) {
@@ -135,19 +135,20 @@ fn take_over(scenario: &mut Scenario) {
     for worker in gone {
         scenario.run(&Command::Work(WorkCommand::Reclaim { worker: worker.id }));
     }
-    scenario.settle();
+    scenario.run_until_idle();
 }
 
 #[test]
-fn watchers_know_the_shard_leaders_that_readers_see() {
-    let mut scenario = Scenario::begin(&[("q1", ""), ("q2", ""), ("q3", "")]);
+fn watch_events_and_direct_reads_agree_on_the_shard_leaders() {
+    let mut scenario = Scenario::new(&[("q1", ""), ("q2", ""), ("q3", "")]);
     scenario.flush("_default", 5);
-    let mut watcher = Watcher::begin(&scenario.image());
+    let mut watcher = Watcher::new(&scenario.image());
+    // Each step has a label, an action, and the expected number of shard leaders afterwards.
     let steps: [(&str, fn(&mut Scenario), usize); 12] = [
         ("loaded", |scenario| _ = scenario.run(&load(2)), 0),
-        ("assigned", Scenario::place, 0),
-        ("one node holds", |scenario| scenario.report_all(&["q1"]), 2),
-        ("all hold", |scenario| scenario.report_all(&[]), 4),
+        ("assigned", Scenario::assign_all, 0),
+        ("q1 confirms", |scenario| scenario.report_all(&["q1"]), 2),
+        ("all nodes confirm", |scenario| scenario.report_all(&[]), 4),
         ("q1 restarts", |scenario| _ = scenario.run(&open_session("q1")), 2),
         ("q1 confirms again", |scenario| scenario.report_all(&[]), 4),
         (
@@ -181,7 +182,7 @@ fn watchers_know_the_shard_leaders_that_readers_see() {
             .collect();
         assert_eq!(watcher.leaders(), seen, "{name}");
         assert_eq!(seen.len(), want, "{name}");
-        let fresh = Watcher::begin(&image);
+        let fresh = Watcher::new(&image);
         assert_eq!(fresh.leaderships, watcher.leaderships, "{name}");
         assert_eq!(
             (fresh.live, fresh.load),
