@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     // Run one test at a time, because they depend on timing and the machine may be small.
     arguments.test_threads = Some(1);
     let no_network = quorate_testkit::netns::unavailable();
-    let no_devices = no_network.clone().or_else(device::unavailable);
+    let no_devices = no_network.clone().or_else(device::skip_reason);
     let in_networks = [
         partition::TESTS,
         proxy::TESTS,

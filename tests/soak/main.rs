@@ -68,7 +68,7 @@ struct Arguments {
 
 fn main() -> ExitCode {
     // Use a private mount namespace, so that the disks' mounts do not leak into others and outlive the test.
-    if let Some(code) = device::in_own_namespace() {
+    if let Some(code) = device::rerun_in_mount_namespace() {
         return code;
     }
     let mut arguments = std::env::args_os();
@@ -81,7 +81,7 @@ fn main() -> ExitCode {
 }
 
 fn unavailable() -> Option<String> {
-    quorate_testkit::netns::unavailable().or_else(device::unavailable)
+    quorate_testkit::netns::unavailable().or_else(device::skip_reason)
 }
 
 fn soak(arguments: &Arguments) -> ExitCode {

@@ -1,5 +1,5 @@
-//! The in-memory view of the log: its positions, vote and newest entries, including writes that are not yet
-//! durable.
+//! The in-memory view of the log: its positions, vote and newest entries (the *tail*), including writes that
+//! are not yet durable.
 //!
 //! Every log invariant is checked here, in call order, before a write is queued. The disk and memory stores
 //! therefore accept the same writes, and the disk never gets a write that it would reject.
@@ -12,7 +12,7 @@ use crate::limits::ENTRY_BYTES_MAX;
 use crate::store::{Entry, LogState, Vote};
 
 /// An entry's size on disk beyond its payload: the record's type, position, payload header and checksum. It
-/// is counted so that the tail holds at least the entries of the open chunk; see `disk::log`.
+/// is counted so that the in-memory tail covers all entries of the log file that is being written.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 45;
 
 /// A validated write that must be made durable.
@@ -39,7 +39,6 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    /// The bytes that the write counts for in the queue.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Append(entries) => entries.iter().map(entry_bytes).sum(),
@@ -55,7 +54,6 @@ impl Write {
     }
 }
 
-/// The result of a read: the entries, or where to find them.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
     InMemory(Vec<Entry>),
@@ -121,14 +119,13 @@ impl LogView {
         self.tail_bytes
     }
 
-    /// Returns entries in `[from, to)` from the tail, or the range to read from disk.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Lookup {
         let end = self.state.last.map_or(0, |last| last.index.0.saturating_add(1));
         let (from, to) = (from.max(self.first), to.min(end));
         if from >= to || self.is_empty() {
             return Lookup::InMemory(Vec::new());
         }
-        let tail_first = self.tail.front().map_or(end, |held| held.entry.position.index.0);
+        let tail_first = self.tail.front().map_or(end, |item| item.entry.position.index.0);
         if from < tail_first {
             return Lookup::OnDisk {
                 from,
@@ -141,7 +138,7 @@ impl LogView {
             .iter()
             .skip(skip)
             .take(take)
-            .map(|held| held.entry.clone());
+            .map(|item| item.entry.clone());
         Lookup::InMemory(take_bytes(wanted, bytes_max))
     }
 
@@ -192,7 +189,7 @@ impl LogView {
         advances
     }
 
-    /// `None` when there is nothing to remove.
+    /// Returns the write to queue, or `None` when there is nothing to remove.
     pub(crate) fn truncate_after(&mut self, keep: Option<Position>) -> Result<Option<Write>, Violation> {
         let LogState {
             committed,
@@ -223,9 +220,9 @@ impl LogView {
         while self
             .tail
             .back()
-            .is_some_and(|held| held.entry.position.index.0 >= next)
+            .is_some_and(|item| item.entry.position.index.0 >= next)
         {
-            self.tail_bytes -= self.tail.pop_back().map_or(0, |held| entry_bytes(&held.entry));
+            self.tail_bytes -= self.tail.pop_back().map_or(0, |item| entry_bytes(&item.entry));
         }
         // During replay, `first` may come from a checkpoint that lies beyond this truncation.
         self.first = self.first.min(next);
@@ -233,7 +230,7 @@ impl LogView {
         Ok(Some(Write::Truncate { keep, is_verified }))
     }
 
-    /// `None` when there is nothing to remove.
+    /// Returns the write to queue, or `None` when there is nothing to remove.
     pub(crate) fn purge_upto(&mut self, upto: Position) -> Result<Option<Write>, Violation> {
         let LogState {
             committed,
@@ -245,8 +242,8 @@ impl LogView {
             return Ok(None);
         }
         let write = if last.is_none_or(|last| upto.index > last.index) {
-            // A snapshot was installed. Beyond the commit position, the log may conflict with it, even with a
-            // later term, so the old last position must not be kept.
+            // A snapshot was installed. Uncommitted entries may conflict with the snapshot, even if their
+            // term is higher, so the old last position must not be kept.
             if committed > Some(upto) {
                 return Err(format!("purge up to {upto}, but {committed:?} is committed"));
             }
@@ -259,9 +256,9 @@ impl LogView {
         while self
             .tail
             .front()
-            .is_some_and(|held| held.entry.position.index <= upto.index)
+            .is_some_and(|item| item.entry.position.index <= upto.index)
         {
-            self.tail_bytes -= self.tail.pop_front().map_or(0, |held| entry_bytes(&held.entry));
+            self.tail_bytes -= self.tail.pop_front().map_or(0, |item| entry_bytes(&item.entry));
         }
         self.first = self.first.max(upto.index.0.saturating_add(1));
         self.state.purged = Some(upto);
@@ -282,24 +279,24 @@ impl LogView {
 
     /// Whether the tail holds the entry at this position. A different entry at that index is a violation.
     fn tail_holds(&self, position: Position) -> Result<bool, Violation> {
-        let first = self.tail.front().map(|held| held.entry.position.index);
+        let first = self.tail.front().map(|item| item.entry.position.index);
         let Some(first) = first.filter(|first| *first <= position.index) else {
             return Ok(false);
         };
-        let held = self.tail.get(offset(first.0, position.index.0));
-        match held.map(|held| held.entry.position) {
-            Some(held) if held != position => Err(format!("the log holds {held}, not {position}")),
-            held => Ok(held.is_some()),
+        let item = self.tail.get(offset(first.0, position.index.0));
+        match item.map(|item| item.entry.position) {
+            Some(item) if item != position => Err(format!("the log holds {item}, not {position}")),
+            item => Ok(item.is_some()),
         }
     }
 
     fn evict(&mut self) {
         while self.tail_bytes > self.tail_bytes_max {
             let durable = self.durable;
-            let Some(held) = self.tail.pop_front_if(|held| held.sequence <= durable) else {
+            let Some(item) = self.tail.pop_front_if(|item| item.sequence <= durable) else {
                 return;
             };
-            self.tail_bytes -= entry_bytes(&held.entry);
+            self.tail_bytes -= entry_bytes(&item.entry);
         }
     }
 }
@@ -322,12 +319,10 @@ fn entry_bytes(entry: &Entry) -> usize {
     entry.payload.len() + ENTRY_OVERHEAD_BYTES
 }
 
-/// `to - from` as a count of entries.
 fn offset(from: u64, to: u64) -> usize {
     usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX)
 }
 
-/// Helpers for this crate's unit tests.
 #[cfg(test)]
 pub(crate) mod sample {
     use bytes::Bytes;
@@ -441,18 +436,18 @@ mod tests {
                 (Some(at(3, 10)), Some(at(6, 11)), vec![11]),
             ),
             (
-                "a purge in front of a log that starts later",
+                "a purge that ends just before the first entry",
                 vec![Append(entries(1, 2..4)), Purge(at(1, 1))],
                 (Some(at(1, 1)), Some(at(1, 3)), vec![2, 3]),
             ),
         ];
         for (name, steps, want) in cases {
             let view = run(steps).unwrap_or_else(|violation| panic!("{name}: {violation}"));
-            let Lookup::InMemory(held) = view.read(0, u64::MAX, usize::MAX) else {
-                panic!("{name}: nothing is on disk");
+            let Lookup::InMemory(item) = view.read(0, u64::MAX, usize::MAX) else {
+                panic!("{name}: the whole log should be in memory");
             };
-            let held = held.iter().map(|e| e.position.index.0).collect();
-            assert_eq!((view.state().purged, view.state().last, held), want, "{name}");
+            let item = item.iter().map(|e| e.position.index.0).collect();
+            assert_eq!((view.state().purged, view.state().last, item), want, "{name}");
         }
     }
 
@@ -464,11 +459,11 @@ mod tests {
                 vec![Append(entries(1, 0..2)), Append(entries(1, 3..4))],
             ),
             (
-                "a gap in one append",
+                "an index gap within one append",
                 vec![Append(vec![entry(1, 0), entry(1, 2)])],
             ),
             (
-                "a term that goes back",
+                "a decreasing term",
                 vec![Append(entries(2, 0..2)), Append(entries(1, 2..3))],
             ),
             (
@@ -515,7 +510,7 @@ mod tests {
                 "a snapshot below the committed position",
                 vec![Append(entries(5, 0..3)), Commit(at(5, 2)), Purge(at(3, 10))],
             ),
-            ("a vote that goes back", vec![Step::Vote(2), Step::Vote(1)]),
+            ("a decreasing vote", vec![Step::Vote(2), Step::Vote(1)]),
         ];
         for (name, steps) in cases {
             assert!(run(steps).is_err(), "{name}");

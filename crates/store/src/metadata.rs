@@ -7,7 +7,7 @@ use crate::error::StoreError;
 use crate::identity::Identity;
 use crate::limits::{MEMBERSHIP_BYTES_MAX, MEMBERSHIPS_KEPT};
 
-/// A membership and its position in the log.
+/// A Raft membership configuration and its position in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipRecord {
     /// The position of the membership entry.
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn membership_history_follows_truncation_and_is_bounded() {
+    fn membership_history_drops_truncated_and_oldest_records() {
         let mut metadata = StoreMetadata::default();
         for index in 0..40 {
             metadata.add_membership(at(1, index), Bytes::new()).unwrap();

@@ -28,7 +28,6 @@ pub struct StoreStats {
     pub snapshot_bytes: u64,
 }
 
-/// The number of recent flushes from which percentiles are computed.
 const WINDOW: usize = 1024;
 
 #[derive(Debug, Default)]
@@ -40,7 +39,7 @@ pub(crate) struct Flushes {
 }
 
 impl Flushes {
-    /// Starts with the durations of probe writes, which the first flushes replace.
+    /// Starts with the durations of the test writes made at startup; real flushes replace them.
     pub(crate) fn from_probes(times: Vec<Duration>) -> Self {
         Self {
             recent: times,

@@ -81,7 +81,7 @@ pub trait Store: Send + Sync + 'static {
     /// with `Ok`.
     ///
     /// Positions must continue the log without a gap; an empty log accepts any first index. Await
-    /// [`room`](Self::room) first.
+    /// [`room`](Self::room) first, which waits for capacity in the write queue.
     fn append(&self, entries: Vec<Entry>, done: Done);
 
     /// Applies backpressure: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`] bytes are

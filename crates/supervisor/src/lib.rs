@@ -1,5 +1,5 @@
 //! The supervisor behind `quorate run`: it runs a service on the one host that holds a role (a named leader
-//! election). Nothing here is a stable interface.
+//! election). This crate's API is unstable.
 //!
 //! Two processes share the work, so that either alone can stop the service in time:
 //!

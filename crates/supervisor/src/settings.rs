@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Creates a client of the cluster. The supervisor needs a new one after the cluster was restored from a backup.
 pub type Connect = Box<dyn Fn() -> Result<Client, String>>;
 
-/// Reads the configuration file.
+/// A callback that loads the settings from the configuration file.
 pub type Load<T> = Box<dyn Fn() -> Result<T, String>>;
 
 /// Why the supervisor ended.
@@ -33,7 +33,7 @@ pub enum Error {
 /// The settings of one candidate.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// What runs on the holder.
+    /// The program, addresses and hooks that are active on the role's holder.
     pub service: Service,
     /// The highest priority wins an election.
     pub priority: u32,
@@ -72,7 +72,7 @@ pub struct Service {
     pub on_standby: Option<String>,
     /// How long a hook may run.
     pub hook_timeout: Duration,
-    /// The time between SIGTERM and SIGKILL while renewals succeed.
+    /// The time between SIGTERM and SIGKILL. It is cut short if the lease is about to expire.
     pub stop_timeout: Duration,
     /// How long before the lease expires the stop begins when renewals fail.
     pub stop_margin: Duration,
@@ -89,7 +89,7 @@ pub struct Check {
     pub timeout: Duration,
     /// This many consecutive failures make the service unhealthy.
     pub failures: u32,
-    /// How long after the start failures are ignored, unless the check has passed.
+    /// Failures are ignored for this long after the service starts, or until the check first passes.
     pub start_period: Duration,
     /// This many consecutive successes make an unhealthy service healthy.
     pub successes: u32,
@@ -102,9 +102,9 @@ pub struct Check {
 /// When a candidate campaigns again after its service ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
-    /// Unless the program exited with 0.
+    /// Campaigns again unless the program exited with 0.
     OnFailure,
-    /// Whatever the exit code was.
+    /// Campaigns again after any exit code.
     Always,
     /// Never: the supervisor exits.
     Never,

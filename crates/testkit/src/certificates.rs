@@ -129,7 +129,6 @@ impl Authority {
     }
 }
 
-/// Returns the Unix time that is `seconds` from now.
 fn from_now(seconds: i64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.as_secs().saturating_add_signed(seconds)

@@ -18,18 +18,18 @@ pub async fn wait_until_converged(
     timeout: Duration,
 ) -> Result<Vec<v1::StatusResponse>, KitError> {
     let client = client.with_deadline(Duration::from_secs(2).min(timeout));
-    let mut last = String::new();
+    let mut status_text = String::new();
     let polling = async {
         loop {
             let mut statuses = Vec::new();
-            last.clear();
+            status_text.clear();
             for node in nodes {
                 match client.cluster().status(*node).await {
                     Ok(status) => {
-                        last += &format!("{}: {}; ", status.name, describe(&status));
+                        status_text += &format!("{}: {}; ", status.name, describe(&status));
                         statuses.push(status);
                     }
-                    Err(error) => last += &format!("node {node}: {error}; "),
+                    Err(error) => status_text += &format!("node {node}: {error}; "),
                 }
             }
             match compare(&statuses) {
@@ -41,12 +41,12 @@ pub async fn wait_until_converged(
     };
     match time::timeout(timeout, polling).await {
         Ok(Ok(statuses)) => Ok(statuses),
-        Ok(Err(())) => Err(KitError::waited(
-            "the replicas converge, which they cannot: their digests differ",
+        Ok(Err(())) => Err(KitError::timed_out(
+            "the replicas converge (they have diverged: their digests differ at the same index)",
             timeout,
-            last,
+            status_text,
         )),
-        Err(_) => Err(KitError::waited("the replicas converge", timeout, last)),
+        Err(_) => Err(KitError::timed_out("the replicas converge", timeout, status_text)),
     }
 }
 
@@ -70,9 +70,7 @@ fn describe(status: &v1::StatusResponse) -> String {
 #[derive(Debug, PartialEq, Eq)]
 enum Comparison {
     Same,
-    /// The replicas have applied different indexes.
     DifferentIndex,
-    /// Two replicas have different states at the same index.
     DifferentState,
 }
 
@@ -95,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_index_is_compared() {
+    fn digests_are_compared_only_at_the_same_index() {
         let at = |applied_index: u64, digest: u8| v1::StatusResponse {
             applied_index,
             state_digest: vec![digest; 16],

@@ -1,8 +1,8 @@
 //! Simulated data nodes that check exclusive ownership of a collection's channels.
 //!
-//! When a node takes a channel that another node has not released, the overlap is recorded. At the end, the
-//! earlier holder's session must have ended. One node is killed repeatedly, so that the cluster always has
-//! channels to reassign. The nodes do nothing with their channels.
+//! When a node takes a channel that another node has not released, the overlap is recorded. An overlap is a
+//! violation unless the earlier holder's session has ended by the end of the run. One node is killed
+//! repeatedly, so that the cluster always has channels to reassign. The nodes do nothing with their channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -129,7 +129,7 @@ impl DataNodes {
         };
         time::timeout(timeout, waiting).await.map_err(|_| {
             let held = format!("{:?}", lock(&self.tracker).held);
-            KitError::waited("each channel has exactly one holder", timeout, held)
+            KitError::timed_out("each channel has exactly one holder", timeout, held)
         })
     }
 
@@ -173,7 +173,6 @@ impl DataNodes {
     }
 }
 
-/// Runs one data node, and restarts it whenever its simulated process ends.
 async fn run_node(
     client: Client,
     name: String,

@@ -1,6 +1,6 @@
 //! The former names of top-level modules and of methods.
 //!
-//! A renamed item of a module that kept its name has its alias in that module.
+//! Aliases of other renamed items are in the modules that define those items.
 
 #![allow(
     clippy::needless_arbitrary_self_type,

@@ -50,7 +50,7 @@ pub enum KitError {
     Waited {
         /// The condition.
         what: String,
-        /// The timeout.
+        /// The timeout that elapsed.
         patience: Duration,
         /// The last observed state.
         last: String,
@@ -68,7 +68,7 @@ impl KitError {
         }
     }
 
-    pub(crate) fn waited(what: impl Into<String>, timeout: Duration, last: impl Into<String>) -> Self {
+    pub(crate) fn timed_out(what: impl Into<String>, timeout: Duration, last: impl Into<String>) -> Self {
         Self::Waited {
             what: what.into(),
             patience: timeout,

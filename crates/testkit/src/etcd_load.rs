@@ -1,9 +1,9 @@
 //! A recorded workload on the etcd API: plain gRPC clients and watchers, spread over the replicas.
 //!
 //! The record contains every watch response and every call, except reads that got no response. A client has
-//! one call in flight, and switches to another replica after a failure. A watch resumes there after the last
-//! revision it received. The history is read at the end, from the workload's first change; older revisions
-//! are compacted during the run.
+//! one call in flight, and switches to another replica after a failure. A watch also switches, and resumes
+//! after the last revision it received. The history is read at the end, from the workload's first change;
+//! older revisions are compacted during the run.
 //!
 //! Other tasks hold leases on separate keys; see [`Leases`]. [`crate::checker::keys`] checks the record.
 
@@ -51,7 +51,7 @@ pub struct EtcdLoadOptions {
     pub clients: usize,
     /// The number of watcher tasks.
     pub watchers: usize,
-    /// The number of tasks that hold one lease after another.
+    /// The number of tasks that repeatedly grant a lease and keep it for a while.
     pub leases: usize,
     /// How long each client waits between calls.
     pub pause: Duration,
@@ -191,7 +191,7 @@ impl EtcdLoad {
         };
         time::timeout(timeout, waiting).await.map_err(|_| {
             let last = format!("only {} succeeded", self.succeeded() - from);
-            KitError::waited(format!("{calls} more etcd calls have succeeded"), timeout, last)
+            KitError::timed_out(format!("{calls} more etcd calls have succeeded"), timeout, last)
         })
     }
 
@@ -215,14 +215,15 @@ impl EtcdLoad {
         record.end = revision_of(&last);
         record.calls.push(last);
 
-        // An extra watcher reads the history. It is not among the watchers that are checked against it.
+        // An extra watcher reads the history, against which the other watchers are checked.
         let (request, number) = (watch_request(&self.prefix, 0), self.watchers.len());
         let reader = Watcher::new(Connection::new(&self.seeds, number), request, self.from);
         // Sending fails only if all watcher tasks have failed, which is reported below.
         let _ = self.until.send(Some(record.end));
         let reading = time::timeout(timeout, reader.run(self.until.subscribe())).await;
-        let read = reading
-            .map_err(|_| KitError::waited("the history was read", timeout, "the watch did not catch up"))?;
+        let read = reading.map_err(|_| {
+            KitError::timed_out("the history was read", timeout, "the watch did not catch up")
+        })?;
         let events = read.into_iter().flat_map(|watched| watched.responses);
         let events = events.flat_map(|response| response.events);
         record.history = events
@@ -232,7 +233,7 @@ impl EtcdLoad {
             let joined = time::timeout(timeout, self.watchers.join_next()).await;
             let late = |_| {
                 let last = format!("{} watches are behind", self.watchers.len());
-                KitError::waited(
+                KitError::timed_out(
                     format!("all watches have reached revision {}", record.end),
                     timeout,
                     last,
@@ -287,7 +288,7 @@ async fn call_until_success(
         }
     };
     let called = time::timeout(timeout, calling).await;
-    called.map_err(|_| KitError::waited("an etcd call succeeds", timeout, last))
+    called.map_err(|_| KitError::timed_out("an etcd call succeeds", timeout, last))
 }
 
 /// Returns the request of watcher `number`: all events, only puts, only deletions, or a single key.

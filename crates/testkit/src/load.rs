@@ -183,7 +183,7 @@ impl Load {
         time::timeout(timeout, waiting).await.map_err(|_| {
             let (done, reads) = (self.acknowledged() - from, self.reads() - read);
             let last = format!("only {done} writes and {reads} reads succeeded");
-            KitError::waited(format!("{writes} more writes were acknowledged"), timeout, last)
+            KitError::timed_out(format!("{writes} more writes were acknowledged"), timeout, last)
         })
     }
 

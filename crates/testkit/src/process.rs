@@ -171,7 +171,7 @@ impl Process {
         let what = format!("the process of replica {} ends", self.name);
         time::timeout(timeout, ended)
             .await
-            .map_err(|_| KitError::waited(what, timeout, "it is still running"))
+            .map_err(|_| KitError::timed_out(what, timeout, "it is still running"))
     }
 
     fn signal(&self, signal: Signal) -> Result<Pid, KitError> {

@@ -71,7 +71,7 @@ impl TimestampLoad {
         let waiting = time::timeout(timeout, waiting).await;
         waiting.map_err(|_| {
             let stats = format!("{:?}", self.stats());
-            KitError::waited(
+            KitError::timed_out(
                 format!("{responses} more timestamp responses have arrived"),
                 timeout,
                 stats,

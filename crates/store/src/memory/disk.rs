@@ -24,18 +24,16 @@ pub struct MemoryDisk {
     changed: Arc<Notify>,
 }
 
-/// The disk's path in error messages.
 pub(super) const PATH: &str = "/simulated";
 
-/// The durable contents, which survive a crash.
 #[derive(Clone)]
-pub(super) struct Image {
+pub(super) struct DurableState {
     pub(super) log: LogView,
     pub(super) snapshot: Option<(Snapshot, Bytes)>,
     pub(super) metadata: StoreMetadata,
 }
 
-impl Default for Image {
+impl Default for DurableState {
     fn default() -> Self {
         Self {
             log: LogView::new(LogState::default(), 0, Vec::new(), usize::MAX),
@@ -50,7 +48,7 @@ impl Default for Image {
 
 #[derive(Default)]
 pub(super) struct DiskState {
-    pub(super) durable: Image,
+    pub(super) durable: DurableState,
     /// The store that has the disk open.
     pub(super) owner: Option<Arc<LogQueue>>,
     pub(super) in_flight: Option<Batch>,
@@ -80,7 +78,7 @@ impl MemoryDisk {
     }
 
     /// Like [`crash_in_flight`](Self::crash_in_flight), but the interrupted write is torn: a random prefix of
-    /// its entries reaches the disk. Each entry is either whole or absent, because the store on files
+    /// its entries reaches the disk. Each entry is either whole or absent, because the real disk store
     /// truncates a partial one.
     pub fn crash_torn(&self) {
         self.crash_keeping(random_up_to, random_up_to);
@@ -89,7 +87,7 @@ impl MemoryDisk {
     /// Simulates the loss of the volume: the store on it stops, and the disk is empty.
     pub fn wipe(&self) {
         self.crash();
-        self.lock().durable = Image::default();
+        self.lock().durable = DurableState::default();
     }
 
     /// Simulates restoring a volume snapshot: the store on this disk stops, and the disk gets what is durable
@@ -182,7 +180,6 @@ impl MemoryDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the disk is not stalled, or `owner` no longer has it open.
     pub(super) async fn ready(&self, owner: &Arc<LogQueue>) {
         loop {
             let changed = self.changed.notified();
@@ -211,7 +208,6 @@ impl DiskState {
             .is_some_and(|current| Arc::ptr_eq(current, owner))
     }
 
-    /// The error that writing `added` bytes would cause, if any.
     pub(super) fn write_error(&self, added: usize) -> Option<std::io::Error> {
         if self.failing {
             return Some(std::io::Error::other("the simulated disk fails writes"));
@@ -222,7 +218,6 @@ impl DiskState {
         (u64::try_from(used).unwrap_or(u64::MAX) > bytes_max).then(|| std::io::ErrorKind::StorageFull.into())
     }
 
-    /// Makes a whole batch durable.
     pub(super) fn write(&mut self, batch: &Batch) -> Result<(), StoreFault> {
         let bytes = batch.jobs.iter().map(job_bytes).sum();
         if let Some(cause) = self.write_error(bytes) {

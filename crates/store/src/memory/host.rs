@@ -31,7 +31,6 @@ impl Default for MemoryLatency {
     }
 }
 
-/// The simulated host, shared by the store and its snapshot handles.
 #[derive(Clone)]
 pub(super) struct Host {
     pub(super) disk: MemoryDisk,

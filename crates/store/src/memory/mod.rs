@@ -32,7 +32,7 @@ use snapshots::Inboxes;
 
 /// A [`Store`] on a simulated [`MemoryDisk`], for tests and simulations.
 ///
-/// It follows the same rules as the store on files, but uses no threads and no real I/O. A crash loses the
+/// It follows the same rules as the real disk store, but uses no threads and no real I/O. A crash loses the
 /// writes that were not yet durable.
 pub struct MemoryStore {
     host: Host,
@@ -41,8 +41,8 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// Opens a store on the disk and increments its boot count. Must be called inside a tokio runtime, which
-    /// runs the flushes.
+    /// Opens a store on the disk and increments its count of openings (`boots`). Must be called inside a
+    /// tokio runtime, which runs the flushes.
     ///
     /// Dropping the store without calling [`Store::close`] simulates a crash. Fails with
     /// [`OpenError::Locked`] while another store has the disk open.
@@ -80,7 +80,6 @@ impl Drop for MemoryStore {
     }
 }
 
-/// Flushes batches until the store is closed, fails or crashes.
 async fn flush(host: Host) {
     let Host { disk, log_queue, .. } = &host;
     loop {

@@ -115,7 +115,7 @@ struct Transfer {
     id: Option<SnapshotId>,
     bytes: Vec<u8>,
     /// Incremented for each new [`Inbox`], which supersedes the older inboxes.
-    handle: u64,
+    generation: u64,
 }
 
 impl Inboxes {
@@ -125,12 +125,12 @@ impl Inboxes {
             current.id = Some(id);
             current.bytes = Vec::new();
         }
-        current.handle += 1;
+        current.generation += 1;
         Box::new(Inbox {
             host,
             inboxes: self.clone(),
             id,
-            handle: current.handle,
+            generation: current.generation,
         })
     }
 
@@ -143,13 +143,13 @@ struct Inbox {
     host: Host,
     inboxes: Inboxes,
     id: SnapshotId,
-    handle: u64,
+    generation: u64,
 }
 
 impl Inbox {
     fn lock(&self) -> Result<MutexGuard<'_, Transfer>, SnapshotError> {
         let current = self.inboxes.lock();
-        match current.handle == self.handle {
+        match current.generation == self.generation {
             true => Ok(current),
             false => Err(SnapshotError::Superseded),
         }

@@ -1,6 +1,7 @@
 //! Reads and verifies a standalone snapshot file, outside any data directory.
 //!
-//! The file may end with the trailer that etcd's tools expect ([`super::trailer`]), which is verified too.
+//! The file may end with the padding and SHA-256 trailer that etcd's tools expect ([`super::trailer`]), which
+//! is verified too.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -26,7 +27,7 @@ pub struct SnapshotFile {
     meta: SnapshotMeta,
     /// `None` after the end, or after an error.
     frames: Option<FrameReader<BufReader<File>>>,
-    ready: std::vec::IntoIter<Bytes>,
+    buffered: std::vec::IntoIter<Bytes>,
     end: Option<Snapshot>,
 }
 
@@ -53,7 +54,7 @@ impl SnapshotFile {
             format: frames.format(),
             meta: frames.meta().clone(),
             frames: Some(frames),
-            ready: Vec::new().into_iter(),
+            buffered: Vec::new().into_iter(),
             end: None,
         })
     }
@@ -82,13 +83,13 @@ impl Iterator for SnapshotFile {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(record) = self.ready.next() {
+            if let Some(record) = self.buffered.next() {
                 return Some(Ok(record));
             }
             let mut frames = self.frames.take()?;
             match frames.next() {
                 Ok(Frame::Records(records)) => {
-                    self.ready = records.into_iter();
+                    self.buffered = records.into_iter();
                     self.frames = Some(frames);
                 }
                 Ok(Frame::End(end)) => self.end = Some(end),
@@ -148,7 +149,6 @@ mod tests {
         }
     }
 
-    /// All records, or the first error.
     fn read(path: &Path, bytes: &[u8]) -> Result<Vec<Bytes>, String> {
         fs::write(path, bytes).unwrap();
         let mut file = SnapshotFile::open(path).map_err(|error| error.to_string())?;
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_whose_length_only_suggests_a_trailer_is_accepted() {
+    fn a_file_without_a_trailer_is_accepted_even_if_its_length_suggests_one() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let empty_len = encode_file(&[b""]).len();

@@ -134,7 +134,6 @@ impl Encoder {
         self.emit(&head, out);
         self.emit(&body, out);
         self.emit(&crc32fast::hash(&body).to_be_bytes(), out);
-        // Reuse the buffer for the next block.
         body.clear();
         self.body = body;
     }
@@ -154,9 +153,7 @@ pub(crate) enum Frame {
 
 #[derive(Debug)]
 pub(crate) enum ReadError {
-    /// The underlying reader failed.
     Io(io::Error),
-    /// The bytes are not a valid snapshot.
     Bad(SnapshotError),
 }
 
@@ -166,7 +163,6 @@ impl From<SnapshotError> for ReadError {
     }
 }
 
-/// Reads and verifies a file frame by frame.
 #[derive(Debug)]
 pub(crate) struct FrameReader<R> {
     input: R,
@@ -180,7 +176,6 @@ pub(crate) struct FrameReader<R> {
 }
 
 impl<R: Read> FrameReader<R> {
-    /// Reads the header of a file that must have no trailer.
     pub(crate) fn new(input: R) -> Result<Self, ReadError> {
         Self::begin(input, None)
     }
@@ -295,7 +290,6 @@ impl<R: Read> FrameReader<R> {
         })
     }
 
-    /// Reads `length` bytes and verifies the checksum that follows them.
     fn read_checked(&mut self, length: u32, max: usize) -> Result<Bytes, ReadError> {
         let at = self.offset;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
@@ -330,7 +324,6 @@ impl<R: Read> FrameReader<R> {
     }
 }
 
-/// Reads a whole file only to verify it.
 pub(crate) fn verify(input: impl Read) -> Result<Snapshot, ReadError> {
     let mut reader = FrameReader::new(input)?;
     loop {
@@ -420,7 +413,7 @@ pub(crate) fn decode_position(rest: &mut Bytes) -> Option<Option<Position>> {
     }))
 }
 
-/// The limits above keep every length far below 4 GiB.
+/// Converts a length to `u32`. The size limits keep every length far below 4 GiB.
 fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("lengths are bounded before they are written")
 }
@@ -482,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_pinned() {
+    fn encoded_bytes_do_not_change_between_releases() {
         let (bytes, _) = file(&[b"one"], None);
         // Computed independently, with Python's struct and zlib.
         let want = "51525445534e4150000100000000003d007ef165\

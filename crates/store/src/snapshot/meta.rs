@@ -8,7 +8,7 @@ use quorate_types::Position;
 /// The metadata in a snapshot's checksummed header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last entry it covers; `None` for the state before any entry.
+    /// The last log entry that the snapshot covers; `None` for the state before any entry.
     pub last: Option<Position>,
     /// The position of the membership entry.
     pub membership_position: Option<Position>,
@@ -20,9 +20,9 @@ pub struct SnapshotMeta {
 /// partial transfer of one snapshot must not be resumed with the bytes of the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SnapshotId {
-    /// The last entry it covers.
+    /// The last log entry that the snapshot covers.
     pub last: Option<Position>,
-    /// Its size.
+    /// The size of the file.
     pub bytes: u64,
     /// The CRC-32 of the whole file before its last four bytes.
     pub crc: u32,

@@ -22,7 +22,7 @@ pub struct Trailer {
 }
 
 impl Trailer {
-    /// Starts with no bytes.
+    /// Creates the trailer of an empty stream.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -52,8 +52,8 @@ impl Trailer {
     }
 }
 
-/// Whether a file has the length of a file with a trailer. By chance, so does one in 512 files that have no
-/// trailer.
+/// Whether a file has the length of a file with a trailer. One in 512 files without a trailer has such a
+/// length by chance.
 pub(crate) fn is_possible(length: u64) -> bool {
     length % SECTOR_BYTES == SUM_BYTES
 }
@@ -75,7 +75,7 @@ mod tests {
             trailer.update(&vec![7; bytes - bytes / 2]);
             let trailer = trailer.finish();
             assert_eq!(trailer.len(), want, "{bytes} bytes");
-            let bytes = u64::try_from(bytes).expect("small");
+            let bytes = u64::try_from(bytes).expect("the size fits in u64");
             assert_eq!(Trailer::length(bytes), trailer.len() as u64);
             assert!(is_possible(bytes + Trailer::length(bytes)));
             assert!(trailer.len() as u64 <= TRAILER_BYTES_MAX);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_is_pinned() {
+    fn the_checksum_is_the_sha256_of_the_padded_file() {
         let mut trailer = Trailer::new();
         trailer.update(b"snapshot");
         let trailer = trailer.finish();

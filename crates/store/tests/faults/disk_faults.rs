@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::support::device::Device;
 use crate::support::{
-    append, at, entries, entry_of, purge, read_all, records, save_vote, small, vote, write_snapshot,
+    append, at, entries, entry_of, purge, read_all, records, save_vote, small_chunks, vote, write_snapshot,
 };
 use crate::trials::Test;
 use quorate_store::{DiskOptions, DiskStore, SnapshotError, SnapshotId, Store, StoreError};
@@ -17,9 +17,9 @@ pub(crate) const TESTS: &[Test] = &[
         run(full_disk())
     }),
     ("a_full_disk_fails_a_snapshot_and_the_log_goes_on", || {
-        run(full_for_a_snapshot())
+        run(full_during_snapshot())
     }),
-    ("a_failing_disk_gives_all_calls_one_fault", || run(failing_disk())),
+    ("all_calls_report_the_first_disk_error", || run(failing_disk())),
     ("a_failed_metadata_write_stops_the_store", || {
         run(failing_metadata())
     }),
@@ -45,8 +45,7 @@ async fn open(path: &Path, options: DiskOptions) -> Result<Arc<dyn Store>, Strin
     }
 }
 
-/// Fills the device until only `left` bytes are free.
-fn fill(device: &Device, left: u64) -> std::path::PathBuf {
+fn fill(device: &Device, free_bytes: u64) -> std::path::PathBuf {
     let path = device.path().join("filler");
     let free = || {
         let fs = rustix::fs::statvfs(device.path()).unwrap();
@@ -54,8 +53,8 @@ fn fill(device: &Device, left: u64) -> std::path::PathBuf {
     };
     let file = File::create(&path).unwrap();
     let mut length = 0;
-    while free() > left {
-        length += (free() - left).max(4096);
+    while free() > free_bytes {
+        length += (free() - free_bytes).max(4096);
         if rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, length).is_err() {
             break;
         }
@@ -66,7 +65,7 @@ fn fill(device: &Device, left: u64) -> std::path::PathBuf {
 async fn full_disk() {
     let device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
     let filler = fill(&device, 300_000);
     let mut next = 10;
@@ -94,17 +93,17 @@ async fn full_disk() {
     store.close().await;
 
     // On a full disk, opening may fail, but it must not succeed with fewer entries than were acknowledged.
-    match open(&path, small()).await {
+    match open(&path, small_chunks()).await {
         Ok(store) => {
             assert!(read_all(&store).await.len() as u64 >= next);
             store.close().await;
         }
-        Err(message) => assert!(message.contains("no space is left at"), "{message}"),
+        Err(message) => assert!(message.contains("no space is free_bytes at"), "{message}"),
     }
     fs::remove_file(filler).unwrap();
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     let found = read_all(&store).await;
-    assert!(found.len() as u64 >= next, "{} of {next}", found.len());
+    assert!(found.len() as u64 >= next, "{} of {next} entries", found.len());
     assert_eq!(
         found[10..],
         (10..found.len() as u64)
@@ -116,10 +115,10 @@ async fn full_disk() {
     store.close().await;
 }
 
-async fn full_for_a_snapshot() {
+async fn full_during_snapshot() {
     let device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
     write_snapshot(&store, Some(at(1, 5)), &records(10))
         .await
@@ -147,7 +146,7 @@ async fn full_for_a_snapshot() {
 async fn failing_disk() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
     device.shut_down();
     let (first, second) = tokio::join!(
@@ -174,7 +173,7 @@ async fn failing_disk() {
     store.close().await;
     drop(store);
     device.power_on();
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     assert_eq!(read_all(&store).await, entries(1, 0..10));
     store.close().await;
 }
@@ -183,7 +182,7 @@ async fn failing_disk() {
 async fn failing_while_receiving() {
     let device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     let kept = write_snapshot(&store, Some(at(1, 5)), &records(10))
         .await
         .unwrap();
@@ -207,7 +206,7 @@ async fn failing_while_receiving() {
 async fn failing_metadata() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     store
         .save_membership(at(1, 1), records(1)[0].clone())
         .await
@@ -226,7 +225,7 @@ async fn failing_metadata() {
     store.close().await;
     drop(store);
     device.power_on();
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     assert_eq!(store.facts().memberships.len(), 1); // `facts` returns the directory's metadata.
     store.close().await;
 }
@@ -234,14 +233,14 @@ async fn failing_metadata() {
 async fn read_only_disk() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     append(&store, entries(1, 0..10)).await.unwrap();
     store.close().await;
     drop(store);
     device.unmount().unwrap();
     device.mount("ro").unwrap();
     for path in [path.clone(), device.path().join("new")] {
-        let error = open(&path, small()).await.map(drop).unwrap_err();
+        let error = open(&path, small_chunks()).await.map(drop).unwrap_err();
         assert!(
             error.contains("cannot be written; give the replica's user write access"),
             "{error}"
@@ -250,7 +249,7 @@ async fn read_only_disk() {
     device.unmount().unwrap();
     device.mount("rw").unwrap();
     assert_eq!(
-        read_all(&open(&path, small()).await.unwrap()).await,
+        read_all(&open(&path, small_chunks()).await.unwrap()).await,
         entries(1, 0..10)
     );
 }
@@ -258,7 +257,7 @@ async fn read_only_disk() {
 async fn truncated_device() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
-    let store = open(&path, small()).await.unwrap();
+    let store = open(&path, small_chunks()).await.unwrap();
     for batch in 0..40 {
         let entries = (batch * 10..batch * 10 + 10)
             .map(|index| entry_of(1, index, 90_000))
@@ -275,7 +274,7 @@ async fn truncated_device() {
     device.power_on();
     let image = OpenOptions::new().write(true).open(device.image()).unwrap();
     image.set_len(24 << 20).unwrap();
-    let error = open(&path, small()).await.map(drop).unwrap_err();
+    let error = open(&path, small_chunks()).await.map(drop).unwrap_err();
     assert!(error.contains(&*path.to_string_lossy()), "{error}");
     image.set_len(64 << 20).unwrap();
 }

@@ -1,7 +1,7 @@
 //! Every acknowledged write must survive `kill -9` at a random time.
 //!
-//! The writer is this program, restarted with an environment variable. It reports its acknowledgements
-//! through a pipe. The page cache survives a kill, so this does not test flushes; `power_cut` does.
+//! The writer is a child process that runs this test binary and reports acknowledged writes through a pipe.
+//! The page cache survives a kill, so this does not test flushes; `power_cut` does.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::small;
+use crate::support::small_chunks;
 use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
 use crate::trials::{Test, runtime};
 use quorate_store::{DiskOptions, DiskStore, Store};
@@ -20,8 +20,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const TESTS: &[Test] = &[("nothing_acknowledged_is_lost_by_kill_9", kill_rounds)];
 
-/// In the child process, writes until it is killed. In the parent, does nothing.
-pub(crate) fn write_if_child() {
+pub(crate) fn run_writer_if_child_process() {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         write_until_killed(Path::new(&directory));
     }
@@ -30,7 +29,7 @@ pub(crate) fn write_if_child() {
 /// Picks small log chunk files, which rotate often, or the default size, which hardly ever rotates.
 fn options() -> DiskOptions {
     match quorate_host::entropy::random_u64() % 2 {
-        0 => small(),
+        0 => small_chunks(),
         _ => DiskOptions::default(),
     }
 }
@@ -92,7 +91,7 @@ fn kill_rounds() {
             ack_count += 1;
         }
         runtime().block_on(async {
-            let store: Arc<dyn Store> = Arc::new(DiskStore::open(dir.path(), small()).await.unwrap());
+            let store: Arc<dyn Store> = Arc::new(DiskStore::open(dir.path(), small_chunks()).await.unwrap());
             let verified = verify(&store, &acknowledged).await;
             verified.unwrap_or_else(|lost| {
                 panic!("round {round}, killed {delay_ms} ms after {awaited} acknowledgements: {lost}")

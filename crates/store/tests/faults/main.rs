@@ -16,8 +16,8 @@ use libtest_mimic::Arguments;
 use support::device;
 
 fn main() -> ExitCode {
-    kill::write_if_child();
-    if let Some(outcome) = device::in_own_namespace() {
+    kill::run_writer_if_child_process();
+    if let Some(outcome) = device::rerun_in_mount_namespace() {
         return outcome;
     }
     let mut arguments = Arguments::from_args();
@@ -25,6 +25,6 @@ fn main() -> ExitCode {
     arguments.test_threads = Some(1);
     let mut tests = trials::trials(kill::TESTS, None);
     let on_devices = [power_cut::TESTS, disk_faults::TESTS].concat();
-    tests.extend(trials::trials(&on_devices, device::unavailable()));
+    tests.extend(trials::trials(&on_devices, device::skip_reason()));
     libtest_mimic::run(&arguments, tests).exit_code()
 }

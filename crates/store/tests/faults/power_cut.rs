@@ -1,6 +1,6 @@
 //! Power cuts. At a random time, an ext4 file system loses everything that it has not sent to its device, and
 //! every acknowledged write must be present after the journal is replayed. Two controls show that the method
-//! does lose writes: plain sled, and a log that is not flushed.
+//! does lose writes: the sled database on its own, and a log that is not flushed.
 //!
 //! The simulated device keeps everything that it has received, so this is the lenient case. A real disk may
 //! also lose its write cache. `fdatasync` flushes that cache, but sled's own flush does not.
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::support::device::Device;
 use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
-use crate::support::{at, small};
+use crate::support::{at, small_chunks};
 use crate::trials::{Test, runtime};
 use bytes::Bytes;
 use quorate_store::{DiskOptions, DiskStore, Store};
@@ -22,7 +22,7 @@ use quorate_store::{DiskOptions, DiskStore, Store};
 pub(crate) const TESTS: &[Test] = &[
     ("nothing_acknowledged_is_lost_by_a_power_cut", power_cuts),
     ("metadata_survives_without_any_log_flush", metadata_alone),
-    ("a_first_boot_survives_a_power_cut_at_any_moment", first_boots),
+    ("a_power_cut_during_the_first_open_is_survived", first_opens),
     ("control_plain_sled_loses_acknowledged_writes", plain_sled_loses),
     (
         "control_a_log_without_fsync_loses_its_writes",
@@ -47,7 +47,7 @@ fn power_cuts() {
     for round in 1..=rounds(12) {
         // Small log chunk files rotate often, while those of the default size hardly ever do.
         let options = if round % 2 == 0 {
-            small()
+            small_chunks()
         } else {
             DiskOptions::default()
         };
@@ -78,9 +78,9 @@ fn power_cuts() {
     }
     runtime().block_on(async {
         let path = device.path().join("data");
-        let store: Arc<dyn Store> = Arc::new(DiskStore::open(&path, small()).await.unwrap());
+        let store: Arc<dyn Store> = Arc::new(DiskStore::open(&path, small_chunks()).await.unwrap());
         verify(&store, &acknowledged).await.unwrap();
-        assert!(store.facts().boots > rounds(12), "the metadata counts every boot");
+        assert!(store.facts().boots > rounds(12), "the metadata counts every open");
         store.close().await;
     });
     for kind in KINDS {
@@ -93,14 +93,15 @@ fn power_cuts() {
     assert!(acknowledged.get(Kind::Append) > Some(1000), "too few appends");
 }
 
-/// Writes only metadata, because log flushes would also make the file system's journal durable.
+/// Writes only metadata (read back with `facts()`), because log flushes would also make the file system's
+/// journal durable.
 fn metadata_alone() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
     for round in 1..=rounds(6) {
         let last = at(round, round * 1000);
         runtime().block_on(async {
-            let store = DiskStore::open(&path, small()).await.unwrap();
+            let store = DiskStore::open(&path, small_chunks()).await.unwrap();
             for _ in 0..round % 3 {
                 store
                     .save_membership(at(round, round * 1000 - 1), Bytes::new())
@@ -116,7 +117,7 @@ fn metadata_alone() {
         });
         device.power_on();
         runtime().block_on(async {
-            let store = DiskStore::open(&path, small()).await.unwrap();
+            let store = DiskStore::open(&path, small_chunks()).await.unwrap();
             let metadata = store.facts();
             let found = metadata
                 .memberships
@@ -131,7 +132,7 @@ fn metadata_alone() {
 
 /// A directory whose first opening was interrupted opens again as a new one, and a completed opening is never
 /// lost.
-fn first_boots() {
+fn first_opens() {
     let mut device = Device::new(64).unwrap();
     let mut completed = 0;
     for round in 0..rounds(8) {
@@ -139,7 +140,7 @@ fn first_boots() {
         let opened = runtime().block_on(async {
             let opening = tokio::spawn({
                 let path = path.clone();
-                async move { DiskStore::open(&path, small()).await }
+                async move { DiskStore::open(&path, small_chunks()).await }
             });
             tokio::time::sleep(random_ms(0, 120)).await;
             // Only an opening that completed before the cut counts.
@@ -153,7 +154,7 @@ fn first_boots() {
         device.power_on();
         completed += u64::from(opened);
         runtime().block_on(async {
-            let store = DiskStore::open(&path, small()).await;
+            let store = DiskStore::open(&path, small_chunks()).await;
             let store = store.unwrap_or_else(|error| panic!("round {round}, opened {opened}: {error}"));
             assert!(store.facts().boots > u64::from(opened), "round {round}");
             store.close().await;

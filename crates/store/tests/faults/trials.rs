@@ -6,18 +6,17 @@ use std::time::Duration;
 
 use libtest_mimic::{Failed, Trial};
 
-/// Far longer than any of these tests, which take seconds.
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) type Test = (&'static str, fn());
 
-/// Converts the tests to trials. They are ignored if `unavailable` gives a reason.
-pub(crate) fn trials(tests: &[Test], unavailable: Option<String>) -> Vec<Trial> {
+/// Converts the tests to `libtest_mimic` trials, which are ignored if there is a `skip_reason`.
+pub(crate) fn trials(tests: &[Test], skip_reason: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
-    if let Some(reason) = &unavailable {
+    if let Some(reason) = &skip_reason {
         eprintln!("ignoring the tests that need root, ext4 and loop devices: {reason}");
     }
-    let trials = tests.iter().map(|&(name, test)| match &unavailable {
+    let trials = tests.iter().map(|&(name, test)| match &skip_reason {
         Some(reason) if required => {
             let failure = format!("the test is required, but cannot run here: {reason}");
             Trial::test(name, move || Err(Failed::from(failure)))

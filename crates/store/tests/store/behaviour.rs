@@ -1,4 +1,6 @@
-//! Tests that run on both the memory store and the disk store. `facts()` returns a store's metadata.
+//! Tests that run on both the memory store and the disk store. `facts()` returns a store's metadata, in which
+//! `boots` counts the openings and `incarnation` is the directory's random id. `at(term, index)` is a log
+//! position.
 
 use std::sync::{Arc, Mutex};
 
@@ -33,10 +35,10 @@ behaviours! {
     callbacks_come_in_the_order_of_the_calls
     older_entries_are_read_in_batches
     every_kind_of_write_survives_reopening
-    a_truncated_tail_can_be_written_again
+    truncated_indexes_can_be_written_again
     a_snapshot_from_a_leader_replaces_a_contradicting_log
     entries_of_a_lower_term_after_a_truncation_stay_readable
-    a_purge_can_remove_the_chunks_of_a_truncated_tail
+    a_purge_can_remove_log_files_that_hold_truncated_entries
     the_commit_position_is_written_with_the_next_flush
     a_broken_invariant_stops_the_store
     a_closed_store_rejects_every_call
@@ -44,10 +46,10 @@ behaviours! {
     an_empty_snapshot_survives_reopening
     a_newer_snapshot_does_not_disturb_open_readers
     an_older_snapshot_never_replaces_a_newer_one
-    an_unfinished_snapshot_leaves_nothing
+    an_unfinished_snapshot_leaves_no_file
     a_record_beyond_the_limit_is_rejected
     a_snapshot_transfer_resumes
-    an_inbox_rejects_misplaced_chunks
+    a_snapshot_inbox_rejects_chunks_at_wrong_offsets
     a_damaged_transfer_is_dropped_and_can_begin_again
     a_second_inbox_supersedes_the_first
     boots_are_counted_and_the_identity_is_set_once
@@ -117,7 +119,7 @@ async fn older_entries_are_read_in_batches(storage: Storage) {
     assert_eq!(
         store.read(3, 4, 0).await.unwrap(),
         all[3..4],
-        "never zero entries"
+        "a read returns at least one entry, even above the byte limit"
     );
     assert_eq!(store.read(500, 900, 10).await.unwrap(), []);
     store.close().await;
@@ -153,7 +155,7 @@ async fn every_kind_of_write_survives_reopening(storage: Storage) {
     }
 }
 
-async fn a_truncated_tail_can_be_written_again(storage: Storage) {
+async fn truncated_indexes_can_be_written_again(storage: Storage) {
     let store = storage.open().await;
     append(&store, entries(1, 0..10)).await.unwrap();
     truncate(&store, Some(at(1, 3))).await.unwrap();
@@ -192,8 +194,9 @@ async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(storage: Storage)
 
 async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Storage) {
     // A deposed leader's entries of term 5 are replaced by older ones of term 3 that a later leader still
-    // had. The raft-log crate orders its cache by position, so it could lose track of the replacements. A few
-    // entries share a log chunk file with the truncation record; many entries continue into the next file.
+    // had. The raft-log crate orders its cache by position, so it could lose track of the replacements. With
+    // 5 replacements they share a log file with the truncation record; with 60 they continue into the next
+    // file.
     let mut store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     for (term, count) in [(5, 5), (15, 60)] {
@@ -213,8 +216,8 @@ async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Stora
     }
 }
 
-async fn a_purge_can_remove_the_chunks_of_a_truncated_tail(storage: Storage) {
-    // The removed chunks held entries with higher indexes than the remaining ones.
+async fn a_purge_can_remove_log_files_that_hold_truncated_entries(storage: Storage) {
+    // The removed log files held truncated entries with higher indexes than the remaining entries.
     let store = storage.open().await;
     let deposed = (0..60).map(|index| entry_of(2, index, 100)).collect();
     append(&store, deposed).await.unwrap();
@@ -337,7 +340,7 @@ async fn a_newer_snapshot_does_not_disturb_open_readers(storage: Storage) {
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
     let mut read = reader.next().await.unwrap().unwrap();
     let again = write_snapshot(&store, Some(at(1, 5)), &records(1)).await.unwrap();
-    assert_eq!(store.snapshot(), Some(again), "replaces at an equal position");
+    assert_eq!(store.snapshot(), Some(again), "the later snapshot wins a tie");
     let second = write_snapshot(&store, Some(at(1, 9)), &records(2)).await.unwrap();
     while let Some(more) = reader.next().await.unwrap() {
         read.extend(more);
@@ -364,7 +367,7 @@ async fn an_older_snapshot_never_replaces_a_newer_one(storage: Storage) {
     assert_eq!(storage.open().await.snapshot(), Some(newer));
 }
 
-async fn an_unfinished_snapshot_leaves_nothing(storage: Storage) {
+async fn an_unfinished_snapshot_leaves_no_file(storage: Storage) {
     let store = storage.open().await;
     let mut writer = store
         .create_snapshot(crate::support::meta(Some(at(1, 5))))
@@ -408,7 +411,7 @@ async fn a_snapshot_transfer_resumes(storage: Storage) {
     let mut offset = 0;
     // Cut in the middle of a frame.
     while offset < raw.len() as u64 / 2 {
-        offset = inbox.write(offset, piece(&raw, offset)).await.unwrap();
+        offset = inbox.write(offset, chunk_at(&raw, offset)).await.unwrap();
     }
     drop(inbox);
     let mut target = target;
@@ -425,7 +428,7 @@ async fn a_snapshot_transfer_resumes(storage: Storage) {
     );
     let mut offset = resumed;
     while offset < id.bytes {
-        offset = inbox.write(offset, piece(&raw, offset)).await.unwrap();
+        offset = inbox.write(offset, chunk_at(&raw, offset)).await.unwrap();
     }
     assert_eq!(target.snapshot(), None, "nothing is installed before finish");
     let installed = inbox.finish().await.unwrap();
@@ -438,12 +441,12 @@ async fn a_snapshot_transfer_resumes(storage: Storage) {
     );
 }
 
-fn piece(raw: &Bytes, offset: u64) -> Bytes {
+fn chunk_at(raw: &Bytes, offset: u64) -> Bytes {
     let from = usize::try_from(offset).unwrap();
     raw.slice(from..raw.len().min(from + 9_999))
 }
 
-async fn an_inbox_rejects_misplaced_chunks(storage: Storage) {
+async fn a_snapshot_inbox_rejects_chunks_at_wrong_offsets(storage: Storage) {
     let store = storage.open().await;
     write_snapshot(&store, Some(at(1, 1)), &records(10))
         .await
@@ -557,12 +560,12 @@ async fn memberships_are_remembered(storage: Storage) {
     for _ in 0..2 {
         store.close().await;
         let store = storage.open().await;
-        let metadata = store.facts().memberships;
-        let positions: Vec<Position> = metadata.iter().map(|record| record.position).collect();
+        let history = store.facts().memberships;
+        let positions: Vec<Position> = history.iter().map(|record| record.position).collect();
         let want: Vec<Position> = (8..39).map(|n| at(1, n)).chain([at(2, 39)]).collect();
         assert_eq!(positions, want);
-        assert_eq!(metadata[0].membership, membership(8));
-        assert_eq!(metadata[31].membership, membership(7));
+        assert_eq!(history[0].membership, membership(8));
+        assert_eq!(history[31].membership, membership(7));
         store.close().await;
     }
 }

@@ -1,5 +1,6 @@
-//! Damaged, missing and mixed-up files. The store must either recover or fail with a clear error, and must
-//! never use damaged data or make the damage worse. `facts` is the store's metadata, kept in `facts.sled`.
+//! Tests damaged, missing and mixed-up files. The store must either recover or fail with a clear error, and
+//! must never use damaged data or make the damage worse. `facts()` returns the metadata in `facts.sled`,
+//! whose `boots` counts the openings. `at(term, index)` is a log position.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,20 +10,20 @@ use std::sync::Arc;
 
 use crate::behaviour::identity;
 use crate::support::{
-    append, at, entries, entry_of, purge, read_all, read_snapshot, records, save_vote, small, vote,
+    append, at, entries, entry_of, purge, read_all, read_snapshot, records, save_vote, small_chunks, vote,
     write_snapshot,
 };
 use quorate_store::{DiskStore, Store, StoreError};
 
 async fn open(dir: &Path) -> Result<Arc<dyn Store>, String> {
-    match DiskStore::open(dir, small()).await {
+    match DiskStore::open(dir, small_chunks()).await {
         Ok(store) => Ok(Arc::new(store)),
         Err(error) => Err(error.to_string()),
     }
 }
 
 /// A directory with an identity, a snapshot at 9 and a log of 40 entries, purged up to `purged`.
-async fn sample(purged: Option<u64>) -> tempfile::TempDir {
+async fn populated_dir(purged: Option<u64>) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await.unwrap();
     store.save_identity(identity(&*store, 1)).await.unwrap();
@@ -43,10 +44,10 @@ async fn sample(purged: Option<u64>) -> tempfile::TempDir {
 /// The contents of all files, except those that opening may modify: the lock and sled's files.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
-    let mut left = vec![dir.to_owned()];
-    while let Some(path) = left.pop() {
+    let mut pending = vec![dir.to_owned()];
+    while let Some(path) = pending.pop() {
         if path.is_dir() {
-            left.extend(fs::read_dir(&path).unwrap().map(|file| file.unwrap().path()));
+            pending.extend(fs::read_dir(&path).unwrap().map(|file| file.unwrap().path()));
         } else if !path.ends_with("LOCK") && !path.to_string_lossy().contains("facts.sled") {
             all.insert(path.clone(), fs::read(&path).unwrap());
         }
@@ -72,10 +73,10 @@ async fn assert_open_fails(dir: &Path, want: &[&str]) {
     assert!(content(dir) == before, "a file was changed: {message}");
 }
 
-fn files(dir: &Path, end: &str) -> Vec<PathBuf> {
+fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
     let mut files: Vec<PathBuf> = files
-        .filter(|path| path.to_string_lossy().ends_with(end))
+        .filter(|path| path.to_string_lossy().ends_with(suffix))
         .collect();
     files.sort();
     files
@@ -83,7 +84,7 @@ fn files(dir: &Path, end: &str) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn a_damaged_log_is_rejected() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let chunks = files(&dir.path().join("log"), ".wal");
     assert!(chunks.len() >= 3, "{chunks:?}");
     for chunk in [&chunks[0], &chunks[1], chunks.last().unwrap()] {
@@ -103,7 +104,7 @@ async fn a_damaged_log_is_rejected() {
 
 #[tokio::test]
 async fn torn_write_is_truncated_and_the_log_continues() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let last = files(&dir.path().join("log"), ".wal").pop().unwrap();
     let file = fs::OpenOptions::new().write(true).open(&last).unwrap();
     file.set_len(file.metadata().unwrap().len() - 5).unwrap();
@@ -117,8 +118,8 @@ async fn torn_write_is_truncated_and_the_log_continues() {
 }
 
 #[tokio::test]
-async fn entry_damaged_while_the_store_runs_is_a_fault() {
-    let dir = sample(None).await;
+async fn entry_damaged_while_the_store_runs_stops_it() {
+    let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();
     let first = &files(&dir.path().join("log"), ".wal")[0];
     flip(first, 300);
@@ -131,7 +132,7 @@ async fn entry_damaged_while_the_store_runs_is_a_fault() {
 
 #[tokio::test]
 async fn a_damaged_snapshot_is_rejected_when_the_log_needs_it() {
-    let dir = sample(Some(9)).await;
+    let dir = populated_dir(Some(9)).await;
     let snapshot = files(&dir.path().join("snapshots"), ".snap").pop().unwrap();
     let bytes = fs::metadata(&snapshot).unwrap().len();
     for offset in [0, 8, 40, bytes / 2, bytes - 1] {
@@ -163,7 +164,7 @@ async fn a_damaged_snapshot_is_rejected_when_the_log_needs_it() {
 
 #[tokio::test]
 async fn damaged_snapshot_is_set_aside_when_the_log_covers_it() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let snapshots = dir.path().join("snapshots");
     flip(&files(&snapshots, ".snap")[0], 100);
     let store = open(dir.path()).await.unwrap();
@@ -183,7 +184,7 @@ async fn damaged_snapshot_is_set_aside_when_the_log_covers_it() {
 #[tokio::test]
 async fn a_damaged_snapshot_is_rejected_when_the_log_ends_before_it() {
     // A leader's snapshot was installed, and the power failed before the log was purged.
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();
     write_snapshot(&store, Some(at(1, 90)), &records(5))
         .await
@@ -205,8 +206,8 @@ async fn a_damaged_snapshot_is_rejected_when_the_log_ends_before_it() {
 }
 
 #[tokio::test]
-async fn snapshot_damaged_while_the_store_runs_is_a_fault() {
-    let dir = sample(Some(9)).await;
+async fn snapshot_damaged_while_the_store_runs_stops_it() {
+    let dir = populated_dir(Some(9)).await;
     let store = open(dir.path()).await.unwrap();
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
     flip(&files(&dir.path().join("snapshots"), ".snap")[0], 200);
@@ -226,7 +227,7 @@ async fn snapshot_damaged_while_the_store_runs_is_a_fault() {
 
 #[tokio::test]
 async fn snapshot_files_left_by_a_crash_are_removed() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let snapshots = dir.path().join("snapshots");
     let newest = &files(&snapshots, ".snap")[0];
     fs::write(snapshots.join("7.tmp"), b"half").unwrap();
@@ -246,7 +247,7 @@ async fn snapshot_files_left_by_a_crash_are_removed() {
 
 #[tokio::test]
 async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let path = dir.path().join("IDENTITY");
     let text = fs::read(&path).unwrap();
     for offset in 0..text.len() as u64 {
@@ -269,7 +270,7 @@ async fn a_damaged_identity_is_rejected_and_a_missing_one_is_written_again() {
 
 #[tokio::test]
 async fn directories_that_were_mixed_up_are_rejected() {
-    let (target, other) = (sample(None).await, tempfile::tempdir().unwrap());
+    let (target, other) = (populated_dir(None).await, tempfile::tempdir().unwrap());
     let store = open(other.path()).await.unwrap();
     store.save_identity(identity(&*store, 2)).await.unwrap();
     store.close().await;
@@ -283,7 +284,7 @@ async fn directories_that_were_mixed_up_are_rejected() {
 
 #[tokio::test]
 async fn a_damaged_metadata_database_is_rebuilt_from_the_other_files() {
-    let dir = sample(Some(9)).await;
+    let dir = populated_dir(Some(9)).await;
     let metadata = dir.path().join("facts.sled");
     fs::write(metadata.join("conf"), b"not a configuration").unwrap();
     fs::write(metadata.join("db"), vec![9; 100_000]).unwrap();
@@ -305,7 +306,7 @@ async fn a_damaged_metadata_database_is_rebuilt_from_the_other_files() {
 
 #[tokio::test]
 async fn data_without_any_identity_are_rejected() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     fs::remove_file(dir.path().join("IDENTITY")).unwrap();
     fs::remove_dir_all(dir.path().join("facts.sled")).unwrap();
     assert_open_fails(
@@ -317,7 +318,7 @@ async fn data_without_any_identity_are_rejected() {
 
 #[tokio::test]
 async fn newer_formats_are_distinguished_from_damage() {
-    let dir = sample(Some(9)).await;
+    let dir = populated_dir(Some(9)).await;
     let path = dir.path().join("IDENTITY");
     let text = fs::read_to_string(&path).unwrap();
     let newer = text.replace("format 1", "format 2");
@@ -341,8 +342,8 @@ async fn newer_formats_are_distinguished_from_damage() {
 }
 
 #[tokio::test]
-async fn interrupted_first_opening_is_repeated() {
-    // Everything up to the first chunk was created, but nothing was flushed.
+async fn open_recovers_from_a_crash_during_initialization() {
+    // Everything up to the first log file was created, but nothing was flushed.
     let dir = tempfile::tempdir().unwrap();
     for (name, chunk) in [
         ("empty", &b""[..]),
@@ -367,7 +368,7 @@ async fn interrupted_first_opening_is_repeated() {
 
 #[tokio::test]
 async fn two_stores_never_share_a_directory() {
-    let dir = sample(None).await;
+    let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();
     let message = open(dir.path()).await.map(drop).unwrap_err();
     let want = format!("is in use by process {}", std::process::id());

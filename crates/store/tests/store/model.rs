@@ -59,7 +59,6 @@ fn steps(with_crashes: bool) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..40)
 }
 
-/// A naive model of the log.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Model {
     state: LogState,
@@ -127,7 +126,6 @@ impl Run {
         call(self.store.as_ref(), done);
     }
 
-    /// Restarts the history after the store was reopened in the state `found`.
     fn restart(&mut self, found: Model) {
         self.history = vec![found];
         self.acknowledged = Arc::default();
@@ -166,7 +164,7 @@ impl Run {
             Step::Truncate { back } => {
                 let keep = model.before_end(back);
                 model.truncate_after(keep);
-                // A tail is always replaced in a later term.
+                // Truncated entries are always replaced in a later term.
                 self.term += 1;
                 self.call(model, |store, done| store.truncate_after(keep, done));
             }
@@ -301,7 +299,7 @@ proptest! {
     #![proptest_config(config(300))]
 
     #[test]
-    fn the_simulated_store_keeps_what_it_acknowledged(seed: u64, steps in steps(true)) {
+    fn the_memory_store_keeps_acknowledged_writes(seed: u64, steps in steps(true)) {
         quorate_host::entropy::seed(seed);
         run(Storage::memory(), steps, true);
     }
@@ -311,7 +309,7 @@ proptest! {
     #![proptest_config(config(40))]
 
     #[test]
-    fn the_store_on_files_keeps_everything(steps in steps(false)) {
+    fn the_disk_store_matches_the_model_across_reopening(steps in steps(false)) {
         run(Storage::disk(), steps, false);
     }
 }

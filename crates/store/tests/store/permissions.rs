@@ -1,4 +1,4 @@
-//! File modes in a data directory.
+//! Tests the Unix permissions of a data directory and its files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use quorate_store::{DiskStore, Store};
 
-use crate::support::{append, at, entries, raw_snapshot, read_all, records, small, write_snapshot};
+use crate::support::{append, at, entries, raw_snapshot, read_all, records, small_chunks, write_snapshot};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
 async fn open(root: &Path) -> Arc<dyn Store> {
-    Arc::new(DiskStore::open(root, small()).await.unwrap())
+    Arc::new(DiskStore::open(root, small_chunks()).await.unwrap())
 }
 
 #[tokio::test]

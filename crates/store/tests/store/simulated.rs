@@ -1,4 +1,5 @@
-//! Tests of fault injection on the simulated disk. `facts()` returns a store's metadata.
+//! Tests of fault injection on the simulated disk. `facts()` returns a store's metadata, in which `boots`
+//! counts the openings and `incarnation` is the disk's random id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,9 +188,12 @@ async fn torn_write_keeps_a_prefix_of_its_entries() {
         store.append(entries(1, 2..6), Box::new(drop));
         disk.crash_torn();
         let store = storage(&disk).open().await;
-        let left = store.read(0, u64::MAX, usize::MAX).await.unwrap();
-        assert!(left.len() >= 2 && entries(1, 0..6).starts_with(&left), "{left:?}");
-        lengths.insert(left.len());
+        let survivors = store.read(0, u64::MAX, usize::MAX).await.unwrap();
+        assert!(
+            survivors.len() >= 2 && entries(1, 0..6).starts_with(&survivors),
+            "{survivors:?}"
+        );
+        lengths.insert(survivors.len());
     }
     assert_eq!(lengths, (2..=6).collect(), "every prefix length occurred");
 }
@@ -207,7 +211,6 @@ async fn wiped_disk_has_a_new_incarnation() {
     assert_eq!(store.facts().boots, 1);
 }
 
-/// The timing and outcome of a run depend only on the seed.
 #[test]
 fn same_seed_gives_the_same_run() {
     let run = |seed| {

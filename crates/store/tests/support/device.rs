@@ -17,9 +17,9 @@ pub struct Device {
 /// Reruns this program in its own mount namespace, and returns its exit code. Returns `None` if it already
 /// runs in one, or if none can be created.
 ///
-/// Otherwise a process that creates a namespace meanwhile (a container, `ip netns exec`) would copy the
-/// test's mounts, and keep the file system alive after it is unmounted.
-pub fn in_own_namespace() -> Option<ExitCode> {
+/// Without a private namespace, a process that creates a namespace meanwhile (a container, `ip netns exec`)
+/// would copy the test's mounts, and keep the file system alive after it is unmounted.
+pub fn rerun_in_mount_namespace() -> Option<ExitCode> {
     const MARK: &str = "QUORATE_TEST_OWN_NAMESPACE";
     let unshare = || {
         let mut unshare = Command::new("unshare");
@@ -50,17 +50,16 @@ pub fn in_own_namespace() -> Option<ExitCode> {
 }
 
 /// The reason that a device cannot be created on this machine, if any.
-pub fn unavailable() -> Option<String> {
+pub fn skip_reason() -> Option<String> {
     Device::new(16).map(drop).err()
 }
 
 impl Device {
-    /// Creates and mounts a file system of `mib` MiB.
     pub fn new(mib: u64) -> Result<Self, String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         let image = dir.path().join("image");
         let made = File::create(&image).and_then(|file| file.set_len(mib << 20));
-        made.map_err(|error| format!("the image: {error}"))?;
+        made.map_err(|error| format!("cannot create the image: {error}"))?;
         fs::create_dir(dir.path().join("mounted")).map_err(|error| error.to_string())?;
         command(
             "mkfs.ext4",
@@ -158,7 +157,6 @@ impl Drop for Device {
     }
 }
 
-/// Polls until `check` returns a value, for up to five seconds.
 fn poll<T>(check: impl Fn() -> Option<T>) -> Option<T> {
     (0..500).find_map(|_| {
         let value = check();

@@ -26,7 +26,7 @@ impl Storage {
     }
 
     pub fn disk() -> Self {
-        Self::Disk(tempfile::tempdir().unwrap(), small())
+        Self::Disk(tempfile::tempdir().unwrap(), small_chunks())
     }
 
     pub async fn open(&self) -> Arc<dyn Store> {
@@ -42,7 +42,7 @@ impl Storage {
 }
 
 /// Log chunk files and an in-memory tail so small that tests exercise chunk rotation and reads from disk.
-pub fn small() -> DiskOptions {
+pub fn small_chunks() -> DiskOptions {
     DiskOptions {
         chunk_bytes: 4096,
         tail_bytes: 4096,
@@ -88,7 +88,6 @@ pub fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
     indexes.map(|index| entry(term, index)).collect()
 }
 
-/// A callback, and a receiver for its result.
 pub fn callback() -> (Done, oneshot::Receiver<Result<(), StoreError>>) {
     let (sender, receiver) = oneshot::channel();
     (Box::new(move |result| drop(sender.send(result))), receiver)
@@ -120,7 +119,6 @@ pub async fn purge(store: &Arc<dyn Store>, upto: Position) -> Result<(), StoreEr
     result.await.expect("the callback is called")
 }
 
-/// Reads the whole log, in batches.
 pub async fn read_all(store: &Arc<dyn Store>) -> Vec<Entry> {
     let mut all: Vec<Entry> = Vec::new();
     loop {

@@ -13,7 +13,7 @@ use super::{at, entry_of, meta, read_all, read_snapshot, records, vote};
 /// A kind of write. Each variant documents the number that identifies its acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Index of the last entry.
+    /// The index of the last appended entry.
     Append,
     /// The term.
     Vote,

@@ -1,4 +1,5 @@
-//! Adds and removes the virtual IP addresses (VIPs) of a role, an elected service, through netlink.
+//! Adds and removes the virtual IP addresses (VIPs) of a role (a service with one elected active host)
+//! through netlink.
 
 use std::ffi::CString;
 use std::net::IpAddr;
@@ -11,10 +12,9 @@ use netlink_socket2::NetlinkSocket;
 use super::link;
 use crate::settings::{Service, Vip};
 
-/// The longest lifetime that any supervisor gives an address: a second more than the longest TTL.
+/// The longest lifetime that any supervisor gives an address: a second more than the longest lease TTL.
 const VIP_LIFETIME_MAX: Duration = Duration::from_secs(31);
 
-/// An address that an interface has.
 struct Assigned {
     address: Vip,
     is_global: bool,
@@ -38,7 +38,7 @@ pub(super) fn validate(service: &Service) -> Result<(), String> {
         if vip.ip.is_ipv6() && ipv6_setting(name, "disable_ipv6") != Some(false) {
             return Err(format!("cannot use {vip}: IPv6 is disabled on {name}"));
         }
-        if seems_hosts_own(vip.ip, service, &assigned) {
+        if is_hosts_own_address(vip.ip, service, &assigned) {
             return Err(format!(
                 "{} is the main address of {name}, so it seems to be this host's own; choose an unused address for \
                  --vip, or remove it with `ip address del`",
@@ -51,7 +51,7 @@ pub(super) fn validate(service: &Service) -> Result<(), String> {
 
 /// Whether `ip` seems to be the host's own: it is the only long-lived address of its family, or the primary
 /// address of a network in which the host has secondary addresses.
-fn seems_hosts_own(ip: IpAddr, service: &Service, assigned: &[Assigned]) -> bool {
+fn is_hosts_own_address(ip: IpAddr, service: &Service, assigned: &[Assigned]) -> bool {
     let is_comparable =
         |item: &&Assigned| item.is_global && item.is_long_lived && item.address.ip.is_ipv4() == ip.is_ipv4();
     let (found, others): (Vec<&Assigned>, Vec<&Assigned>) = assigned
@@ -150,7 +150,7 @@ fn is_in_network(ip: IpAddr, network: Vip) -> bool {
     common_bits >= u32::from(network.prefix)
 }
 
-/// A boolean under `net.ipv6.conf`, or `None` without IPv6.
+/// Reads a boolean sysctl under `net.ipv6.conf`, or `None` without IPv6.
 pub(super) fn ipv6_setting(interface: &str, name: &str) -> Option<bool> {
     let value = fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{interface}/{name}")).ok()?;
     Some(value.trim() != "0")
@@ -180,7 +180,7 @@ impl Interface {
     }
 
     /// By default, removing the first IPv4 address of a network removes the later ones too, and so does its
-    /// expiry. This turns that off.
+    /// expiry. This enables `promote_secondaries`, which keeps the later addresses.
     fn protect_secondaries(&self, service: &Service) {
         if service.vips.iter().any(|vip| vip.ip.is_ipv4()) {
             // A failure must not keep the addresses from moving.

@@ -21,7 +21,6 @@ const ICMPV6: u8 = 58;
 pub(super) struct Announcer(Socket);
 
 impl Announcer {
-    /// `None` if the service has no address.
     pub(super) fn open(service: &Service) -> Result<Option<Self>, String> {
         if service.vips.is_empty() {
             return Ok(None);
@@ -83,7 +82,7 @@ fn link_address(index: u32, protocol: u16, mac: Mac) -> SockAddr {
 
 /// An ARP announcement (RFC 5227): a request whose sender and target are both the address.
 fn gratuitous_arp(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
-    // Ethernet, IPv4, the lengths of their addresses, and the operation.
+    // Hardware type Ethernet, protocol IPv4, their address lengths, and the operation "request".
     let header = [0, 1, 0x08, 0, 6, 4, 0, 1];
     [&header[..], &mac, &ip.octets(), &Mac::default(), &ip.octets()].concat()
 }

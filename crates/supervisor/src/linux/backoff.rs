@@ -6,17 +6,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);
-/// A service that was healthy for this long starts over at the first delay.
+/// A service that was healthy for this long has its backoff reset.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 const PREEMPT_DELAY_MAX: Duration = Duration::from_secs(86_400);
-/// How long a candidate that does not preempt stays demoted after one failure.
+/// How long a failed candidate has the lowest priority, if preemption is not configured.
 const FIRST_DEMOTION: Duration = Duration::from_secs(600);
-/// The start time that is assumed for a service that has never been healthy on this host.
+/// The assumed startup duration of a service that has never been healthy on this host.
 const START_TIME_DEFAULT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// The latest delay.
     delay: Option<Duration>,
     /// The number of failures since the service was last stable.
     failures: u32,
@@ -34,8 +33,8 @@ impl Backoff {
         self.start_time = start_time;
     }
 
-    /// Counts a failed health check as an extra failure, because a standby cannot run the check to learn
-    /// whether the cause is gone.
+    /// Raises the failure count to at least 1, so that with `next_delay` a failed health check counts twice.
+    /// A standby cannot run the check to learn whether the cause is gone.
     pub(super) fn record_failed_check(&mut self) {
         self.failures = self.failures.max(1);
     }

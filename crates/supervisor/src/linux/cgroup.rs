@@ -1,9 +1,10 @@
 //! A cgroup for the supervised program, which its processes cannot leave by starting a session or changing
 //! their user.
 //!
-//! The watchdog (the process that starts and stops the program) starts it from inside the cgroup and then
-//! leaves it. A guard shell outside the cgroup waits until the watchdog has ended, for whatever reason, and
-//! then kills and removes the cgroup. If that shell was killed too, the next watchdog does it.
+//! The watchdog (the process that starts and stops the program) enters the cgroup, starts the program there,
+//! and leaves the cgroup again. A helper shell (the guard) outside the cgroup waits until the watchdog has
+//! ended, for whatever reason, and then kills and removes the cgroup. If that shell was killed too, the next
+//! watchdog cleans up.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, PipeWriter};
@@ -12,7 +13,7 @@ use std::process::Stdio;
 
 use super::clock::BootTime;
 use super::command;
-use super::process::{Children, own_session};
+use super::process::{Children, set_new_session};
 
 const PREFIX: &str = "quorate-program-";
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r _; echo 1 >"$CGROUP/cgroup.kill"
@@ -25,11 +26,10 @@ const CREATE_ATTEMPTS: usize = 3;
 pub(super) struct Cgroup {
     parent: PathBuf,
     path: PathBuf,
-    /// Whether this process is in the cgroup.
     is_inside: bool,
     /// Shows other watchdogs that the cgroup is in use.
     _lock: File,
-    /// Closing it makes the shell kill the cgroup.
+    /// Closing this pipe makes the guard shell kill the cgroup.
     _guard: PipeWriter,
 }
 
@@ -71,8 +71,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Kills the cgroup's processes, even those that this process may not signal. The caller kills and waits
-    /// for its descendants in any case.
+    /// Kills the cgroup's processes, even those that this process may not signal. Errors are ignored, because
+    /// the caller also kills its descendants one by one.
     pub(super) fn kill(&mut self) {
         if self.leave().is_ok() {
             let _ = write(&self.path.join("cgroup.kill"), "1");
@@ -80,7 +80,6 @@ impl Cgroup {
     }
 }
 
-/// This process's directory in the cgroup v2 hierarchy.
 fn own_cgroup() -> io::Result<PathBuf> {
     let cgroups = fs::read_to_string("/proc/self/cgroup")?;
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
@@ -126,7 +125,7 @@ fn remove_abandoned(parent: &Path) {
 
 fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
     let (reader, writer) = io::pipe()?;
-    let mut shell = command::without_login("/bin/sh");
+    let mut shell = command::without_credentials("/bin/sh");
     shell
         .args(["-c", r#"eval "$GUARD""#])
         .env("GUARD", GUARD)
@@ -135,11 +134,11 @@ fn start_guard(path: &Path, children: &Children) -> io::Result<PipeWriter> {
         .stdin(reader)
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    own_session(&mut shell, Vec::new());
+    set_new_session(&mut shell, Vec::new());
     children
         .spawn(&mut shell)
         .map_err(with_path(Path::new("/bin/sh")))?;
-    children.spare_existing()?;
+    children.exempt_existing()?;
     Ok(writer)
 }
 

@@ -22,9 +22,9 @@ pub(super) const WATCHDOG_NAME: &str = "role-watchdog";
 /// From the supervisor to the watchdog. Closing the socket also stops the service.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Order {
-    /// Start the service. A watchdog does this at most once.
+    /// Start the service with this fencing token. A watchdog does this at most once.
     Start { token: u64, deadline: BootTime },
-    /// A renewal was confirmed.
+    /// The lease was renewed, so the deadline moves later.
     Extend { deadline: BootTime },
     /// Replace the deadline, even if the new deadline is earlier.
     Reset { deadline: BootTime },
@@ -48,18 +48,17 @@ pub(super) enum Report {
     /// SIGKILL was sent and the virtual IP addresses were removed. The remaining cleanup may run past the
     /// deadline.
     Fenced,
-    /// The last message. Only `Ok` confirms the stop.
+    /// The last message. The service has certainly stopped only if `result` is `Ok`.
     Stopped {
         program: Option<Status>,
         result: Result<(), String>,
     },
 }
 
-/// Why the service stops.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Cause {
     Requested,
-    /// The deadline is near.
+    /// The lease was not renewed in time.
     Expired,
     Exited(Status),
     Failed(String),
@@ -84,7 +83,8 @@ impl Channel {
         })
     }
 
-    /// Sends a short message without blocking. If the peer is too far behind, the channel closes, so no message is skipped.
+    /// Sends a short message without blocking. If the socket's buffer is full, closes the channel rather than
+    /// skip the message.
     pub(super) fn send(&mut self, message: &impl Serialize) {
         if self.writer.write_all(&encode(message)).is_err() {
             self.close();
@@ -101,7 +101,7 @@ impl Channel {
         serde_json::from_str(&self.reader.next_line().await.ok()??).ok()
     }
 
-    /// Queries the kernel directly, because the runtime may not have polled the socket yet.
+    /// Asks the kernel whether input is waiting, because the runtime may not have polled the socket yet.
     pub(super) fn has_unread_bytes(&self) -> bool {
         rustix::io::ioctl_fionread(&self.writer).is_ok_and(|bytes| bytes > 0)
     }

@@ -14,7 +14,7 @@ use super::command;
 use super::process::{Children, Group, Status};
 use crate::settings::{Check, Service};
 
-/// The longest pause during the start period, so that the service is reported healthy soon after it is up.
+/// The longest interval between checks while the service starts, so that it is soon reported healthy.
 const STARTING_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,6 @@ pub(super) enum Health {
     Failing(String),
 }
 
-/// Checks that run at the same time, each at its own interval.
 #[derive(Debug)]
 pub(super) struct Checks {
     children: Children,
@@ -42,10 +41,10 @@ impl Checks {
 
     /// Replaces the checks. A check whose command stays the same keeps its health.
     pub(super) fn set(&mut self, checks: impl IntoIterator<Item = Check>) {
-        let mut before = mem::take(&mut self.checkers);
+        let mut previous = mem::take(&mut self.checkers);
         for check in checks {
-            let known = before.iter().position(|old| old.check.command == check.command);
-            let mut checker = known.map_or_else(|| Checker::new(&check), |index| before.remove(index));
+            let known = previous.iter().position(|old| old.check.command == check.command);
+            let mut checker = known.map_or_else(|| Checker::new(&check), |index| previous.remove(index));
             if checker.running.is_none() {
                 checker.due = checker.due.min(Instant::now() + check.interval);
             }
@@ -54,7 +53,8 @@ impl Checks {
         }
     }
 
-    /// The worst health of all checks. A failing check with a weight counts only towards [`Self::penalty`].
+    /// The worst health of all checks. A failing check with a weight does not count here; it only lowers the
+    /// host's election priority by [`Self::penalty`].
     pub(super) fn health(&self) -> Health {
         let mut health = Health::Passing;
         for checker in &self.checkers {
@@ -67,7 +67,6 @@ impl Checks {
         health
     }
 
-    /// The sum of the weights of the failing checks.
     pub(super) fn penalty(&self) -> u32 {
         let is_failing = |checker: &&Checker| matches!(checker.health, Health::Failing(_));
         let weights = self

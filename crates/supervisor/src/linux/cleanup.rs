@@ -1,6 +1,6 @@
 //! Forcibly stops a supervised service: kills its processes, removes its virtual IP addresses and runs the
-//! `--on-standby` hook. The watchdog process does this, or the supervisor at startup and if the watchdog
-//! fails.
+//! `--on-standby` hook. Normally the watchdog process does this. The supervisor does it at startup, and when
+//! the watchdog fails. `token` is the fencing token passed to the hook.
 
 use std::process::Command;
 use std::time::Duration;
@@ -44,7 +44,6 @@ pub(super) async fn run_standby_hook(
     run_hook("--on-standby", hook, service.hook_timeout, children).await
 }
 
-/// Runs the hook that the flag `name` sets, and kills it after `limit`.
 pub(super) async fn run_hook(
     name: &str,
     mut command: Command,

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// The time since the host booted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct BootTime(Duration);
 
@@ -52,9 +51,9 @@ impl Sub<Duration> for BootTime {
     }
 }
 
-/// Simultaneous readings of both clocks, for converting an `Instant` to a `BootTime`. Create it before
-/// sending the requests that return the deadlines: a later suspend then makes a converted deadline too early,
-/// never too late.
+/// Simultaneous readings of both clocks, for converting an `Instant` to a `BootTime`. Create the anchor
+/// before requesting the lease whose deadlines it converts: a later system suspend then makes a converted
+/// deadline too early, never too late.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Anchor {
     boot: BootTime,
@@ -90,7 +89,7 @@ impl Timer {
         }?))
     }
 
-    /// Cancel-safe.
+    /// Sleeps until `time`. Cancel-safe.
     pub(super) async fn sleep_until(&mut self, time: BootTime) {
         let once = Itimerspec {
             it_interval: Timespec::default(),
@@ -112,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_anchor_keeps_the_distance_to_a_deadline() {
+    fn conversion_preserves_the_offset_from_the_anchor() {
         let anchor = Anchor::now();
         let step = Duration::from_millis(5);
         assert_eq!(anchor.convert(anchor.instant + step), anchor.boot + step);

@@ -8,13 +8,12 @@ use std::process::{Command, Stdio};
 use rustix::fs::{Access, access};
 use rustix::process::Signal;
 
-use super::process::own_group;
+use super::process::set_new_group;
 use crate::settings::Service;
 
 const TOKEN_VARIABLE: &str = "QUORATE_FENCING_TOKEN";
 
-/// A command without the supervisor's login in its environment.
-pub(super) fn without_login(program: impl AsRef<OsStr>) -> Command {
+pub(super) fn without_credentials(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command
         .env_remove("QUORATE_USER")
@@ -22,7 +21,6 @@ pub(super) fn without_login(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The service's program, if it has one.
 pub(super) fn program(service: &Service, token: u64) -> Option<Command> {
     let (program, arguments) = service.program.split_first()?;
     let mut command = for_service(service, program, Some(token));
@@ -43,8 +41,8 @@ pub(super) fn shell(service: &Service, script: &str, token: Option<u64>) -> Comm
 
 fn for_service(service: &Service, program: &OsStr, token: Option<u64>) -> Command {
     let vips: Vec<String> = service.vips.iter().map(|vip| vip.ip.to_string()).collect();
-    let mut command = without_login(program);
-    own_group(&mut command, Signal::KILL);
+    let mut command = without_credentials(program);
+    set_new_group(&mut command, Signal::KILL);
     if service.role.is_empty() {
         return command;
     }
@@ -60,7 +58,6 @@ fn for_service(service: &Service, program: &OsStr, token: Option<u64>) -> Comman
     command
 }
 
-/// Whether `program` names an executable file, directly or through `PATH`.
 pub(super) fn is_executable(program: &OsStr) -> bool {
     let runs = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
     if program.as_encoded_bytes().contains(&b'/') {

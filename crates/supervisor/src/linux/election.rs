@@ -16,10 +16,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A client is bound to one cluster id. After this long without a heartbeat, the cluster may have been
 /// restored with a new id, so the supervisor reconnects.
 const RECONNECT_AFTER: Duration = Duration::from_secs(10);
-/// The timeout of the read that tells whether a hand-over is a manual transfer.
+/// The timeout of the read that tells whether an operator requested the hand-over of the role.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How the candidate compares with the others.
+/// The candidate's priority, and its delay before preempting a holder of lower priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rank {
     pub(super) priority: u32,
@@ -31,7 +31,6 @@ pub(super) struct Election<'a> {
     connect: &'a Connect,
     rank: Rank,
     registered: Option<(Candidate, Client)>,
-    /// Since when the heartbeats of a standby have failed.
     failing_since: Option<Instant>,
 }
 
@@ -142,7 +141,8 @@ impl<'a> Election<'a> {
         Ok(())
     }
 
-    /// Confirms that the service has stopped. The candidate is not eligible until the next [`Self::wait_for_grant`].
+    /// Releases the role, which confirms that the service has stopped. The candidate is not eligible until
+    /// the next [`Self::wait_for_grant`].
     pub(super) fn release(&self, token: u64) {
         if let Some(candidate) = self.candidate() {
             candidate.set_eligible(false);
@@ -150,7 +150,7 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Stops renewing without confirming a stop, so that a successor waits out the deadline.
+    /// Stops renewing without confirming a stop, so that a successor must wait until the lease expires.
     pub(super) fn abandon(&mut self) {
         self.registered = None;
         self.failing_since = None;
@@ -174,8 +174,8 @@ impl<'a> Election<'a> {
         pending().await
     }
 
-    /// Whether the holder was asked to stop in favour of a candidate that does not outrank `priority`. Only a transfer
-    /// does that.
+    /// Whether the holder was asked to stop in favour of a candidate that does not outrank `priority`. Only a
+    /// manual transfer by an operator does that; preemption needs a higher priority.
     pub(super) async fn is_transfer(&self, priority: u32) -> bool {
         let Some((_, client)) = &self.registered else {
             return false;

@@ -20,9 +20,9 @@ use super::process::{Children, Status};
 use super::watchdog_handle::WatchdogHandle;
 use crate::settings::{Check, Settings};
 
-/// What the supervisor keeps from one grant to the next.
+/// The state that the supervisor reuses each time it wins the role.
 pub(super) struct Context<'a> {
-    /// The initial settings. [`Host::settings`] has those that a reload can change.
+    /// The initial settings. Read reloadable settings from [`Host::settings`] instead.
     pub(super) settings: &'a Settings,
     pub(super) children: &'a Children,
     pub(super) election: Election<'a>,
@@ -36,11 +36,10 @@ pub(super) struct Tenure {
     pub(super) states: watch::Receiver<RoleState>,
     /// Converts deadlines to `BootTime`. It was created before the grant was requested.
     pub(super) anchor: Anchor,
-    /// Shortens the start period of the checks.
+    /// Caps the time after the start during which failed health checks are ignored.
     pub(super) start_period_max: Option<Duration>,
 }
 
-/// How holding the role ended.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) cause: Cause,
@@ -49,7 +48,6 @@ pub(super) struct Outcome {
     /// How long the service took to become healthy, if it did.
     pub(super) start_time: Option<Duration>,
     pub(super) healthy_for: Duration,
-    /// The candidate's lowest priority during the grant.
     pub(super) priority_min: u32,
     pub(super) program: Option<Status>,
     /// Whether the service has certainly stopped. Only then may the role be released.
@@ -105,7 +103,8 @@ pub(super) async fn hold(
         );
         let takeover_time = holder.takeover_time();
         tokio::select! {
-            // After a freeze of this process, the watchdog's reports must be read before the timer.
+            // If this process was paused (for example by SIGSTOP), the watchdog's reports must be read before
+            // the timer.
             biased;
             report = holder.watchdog.channel.receive::<Report>() => match report {
                 Some(Report::Stopped { program, result }) => return holder.outcome(program, result),
@@ -146,13 +145,12 @@ struct Holder<'a> {
     healthy_since: Option<Instant>,
     healthy_for: Duration,
     priority_min: u32,
-    /// The first reason to stop.
     cause: Option<Cause>,
     is_terminated: bool,
 }
 
 impl Holder<'_> {
-    /// When the supervisor stops the service itself, because a working watchdog would have finished.
+    /// The time by which a working watchdog would have stopped the service. The supervisor then takes over.
     fn takeover_time(&self) -> BootTime {
         let service = &self.settings.service;
         match self.fenced_at {
@@ -202,7 +200,6 @@ impl Holder<'_> {
         }
     }
 
-    /// Acts on the current settings and health.
     fn reconcile(&mut self, host: &mut Host, election: &mut Election<'_>) {
         if self.cause.is_some() {
             return;

@@ -20,7 +20,6 @@ const NETWORK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) enum Event {
     /// Stop the service with this signal, and end the supervisor.
     Terminate(i32),
-    /// Pass this signal to the program.
     Forward(i32),
     /// The settings or the health may have changed.
     Changed,
@@ -67,7 +66,6 @@ impl Host {
         self.checks.set(checks.cloned());
     }
 
-    /// Why this host must not hold the role.
     pub(super) fn fault(&self) -> Option<Cause> {
         match (&self.network_error, self.checks.health()) {
             (Some(error), _) => Some(Cause::Network(error.clone())),
@@ -80,7 +78,7 @@ impl Host {
         self.network_error.is_none() && self.checks.health() == Health::Passing
     }
 
-    /// The configured priority, less the weights of the failing checks.
+    /// The configured election priority, minus the weight (priority penalty) of each failing check.
     pub(super) fn priority(&self) -> u32 {
         self.settings.priority.saturating_sub(self.checks.penalty())
     }
@@ -152,8 +150,8 @@ impl Host {
         Ok(Event::Terminate(libc::SIGTERM))
     }
 
-    /// Switches to the reloaded settings after the service has stopped. Returns false if the supervisor is to
-    /// exit.
+    /// Switches to the reloaded settings after the service has stopped. Returns false if the supervisor
+    /// should exit.
     pub(super) fn restart(&mut self) -> bool {
         let Some(settings) = self.replacement.take().filter(|_| !self.is_exiting) else {
             return false;

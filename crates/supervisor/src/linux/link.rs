@@ -11,7 +11,8 @@ use socket2::{Domain, Socket, Type};
 const IFLA_INET_CONF: u16 = 1;
 const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
 
-/// Whether the interface is up and has a carrier. /sys/class/net may show another network namespace.
+/// Whether the interface is up and has a carrier. Uses an ioctl, because /sys/class/net may show another
+/// network namespace.
 #[allow(unsafe_code, reason = "the standard library cannot read an interface's flags")]
 pub(super) fn is_running(name: &str) -> io::Result<bool> {
     let socket = UnixDatagram::unbound()?;

@@ -11,14 +11,14 @@ use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep_until};
 
-use super::process::{Children, Group, Status, own_group};
+use super::process::{Children, Group, Status, set_new_group};
 use super::signals::{Signals, is_terminating};
 use super::title;
 use crate::settings::{Error, Load, Restart, Settings};
 
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
-/// Starts this command again with `--role` for each role, forwards signals, and reloads the file on SIGHUP.
+/// Re-executes this program with `--role` for each role, forwards signals, and reloads the file on SIGHUP.
 /// Returns the highest exit code once all supervisors have ended. Fails if the file is invalid at the start.
 /// Must be polled on the main thread.
 pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
@@ -30,7 +30,7 @@ pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
         children: Children::new().map_err(failed)?,
         wanted: BTreeMap::new(),
         running: BTreeMap::new(),
-        code: 0,
+        highest_exit_code: 0,
     };
     manager.set_wanted_roles(load().map_err(Error::Setup)?);
     if let Err(error) = title::hide_arguments() {
@@ -41,7 +41,7 @@ pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
         manager.collect_exits();
         let next_start = manager.start_due();
         if manager.wanted.is_empty() && manager.running.is_empty() {
-            return Ok(manager.code);
+            return Ok(manager.highest_exit_code);
         }
         let signal = tokio::select! {
             signal = signals.next() => signal,
@@ -70,7 +70,7 @@ struct Manager {
     /// The roles that should run: their restart policy, and the earliest time of their next start.
     wanted: BTreeMap<String, (Restart, Instant)>,
     running: BTreeMap<String, Process>,
-    code: u8,
+    highest_exit_code: u8,
 }
 
 struct Process {
@@ -116,7 +116,7 @@ impl Manager {
                 }
                 _ => {
                     self.wanted.remove(role);
-                    self.code = self.code.max(status.code());
+                    self.highest_exit_code = self.highest_exit_code.max(status.code());
                 }
             }
             false
@@ -137,7 +137,7 @@ impl Manager {
                 .arg0("quorate")
                 .args(&self.arguments)
                 .arg(format!("--role={role}"));
-            own_group(&mut command, Signal::TERM);
+            set_new_group(&mut command, Signal::TERM);
             match self.children.spawn(&mut command) {
                 Ok(group) => {
                     let is_removed = false;

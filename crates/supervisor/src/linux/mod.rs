@@ -1,4 +1,4 @@
-//! The supervisor and the watchdog on Linux.
+//! The Linux implementation of `quorate run`, which runs a service on one elected host.
 
 mod address;
 mod announce;

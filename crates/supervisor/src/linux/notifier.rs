@@ -37,7 +37,7 @@ pub(super) struct Notifier {
 }
 
 impl Notifier {
-    /// The future runs the hooks. It ends when the notifier was dropped and the last hook has finished.
+    /// Returns the notifier and a future that runs its hooks until it is dropped and all hooks have finished.
     pub(super) fn new(children: &Children) -> (Self, impl Future<Output = ()>) {
         let (hooks, mut queue) = unbounded_channel();
         let running = async move {

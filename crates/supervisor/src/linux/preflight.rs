@@ -17,10 +17,10 @@ pub(super) fn validate(settings: &Settings) -> Result<(), String> {
     Announcer::open(service).map(drop)
 }
 
-/// Warns of settings that work, but probably not as intended.
 pub(super) fn warn(settings: &Settings) {
     let service = &settings.service;
-    // The standby hook runs after the program has stopped, which may take half of the stop margin.
+    // The stop margin is the time from the start of a stop until the lease expires. Stopping the program may
+    // take half of it, and the `--on-standby` hook runs only afterwards.
     let time_left = match service.program.is_empty() {
         true => service.stop_margin,
         false => service.stop_margin / 2,

@@ -18,12 +18,12 @@ use tokio::time::{sleep, timeout};
 
 use super::clock::BootTime;
 
-/// Further connections wait in the backlog, so that they cannot use up the supervisor's file descriptors.
+/// The connection limit, which protects the file descriptors. Further connections wait in the backlog.
 const CONNECTIONS_MAX: usize = 128;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Dropping it closes the port.
+/// The HTTP server of the probe. Dropping it closes the port.
 #[derive(Debug)]
 pub(super) struct Probe {
     active_until: watch::Sender<Option<BootTime>>,
@@ -31,7 +31,6 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Serves nothing without an address.
     pub(super) async fn start(address: Option<SocketAddr>) -> io::Result<Self> {
         let (active_until, receiver) = watch::channel(None);
         let mut server = JoinSet::new();
@@ -47,7 +46,8 @@ impl Probe {
         })
     }
 
-    /// The time is checked for each request, so a supervisor that was frozen does not report a role that it has lost.
+    /// Reports 200 until `time`. Each request checks the time, so a supervisor that was paused does not
+    /// report a role that it has lost.
     pub(super) fn set_active_until(&self, time: Option<BootTime>) {
         self.active_until.send_replace(time);
     }

@@ -1,7 +1,7 @@
 //! Starts, signals and reaps child processes.
 //!
-//! Only unreaped children are ever signalled, and the groups that they lead, so a reused process id is never hit. The
-//! process is a subreaper: every living descendant is one of its children or below one, even after `setsid`.
+//! Signals go only to unreaped children and to the groups that they lead, so a reused process id is never
+//! hit. This process is a subreaper: it adopts orphaned descendants, even after `setsid`.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -22,7 +22,6 @@ use tokio::signal::unix::{self, SignalKind};
 /// The `fcntl` command, which the libc crate lacks.
 const F_SETSIG: libc::c_int = 10;
 
-/// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Status {
     Exited(u8),
@@ -32,7 +31,6 @@ pub(super) enum Status {
 impl Status {
     pub(super) const SUCCESS: Self = Self::Exited(0);
 
-    /// The exit code that a shell would report.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Exited(code) => code,
@@ -58,8 +56,8 @@ pub(super) struct Children(Rc<RefCell<Table>>);
 struct Table {
     /// The leaders of [`Group`]s. They are not reaped, which reserves the group's id.
     leaders: Vec<Pid>,
-    /// Processes that finished hooks left running. They are neither killed nor waited for.
-    spared: Vec<Pid>,
+    /// Children that are neither killed nor waited for, such as daemons that a hook script started.
+    exempt: Vec<Pid>,
 }
 
 impl Children {
@@ -73,7 +71,7 @@ impl Children {
         Ok(Self(Rc::default()))
     }
 
-    /// Starts a command that [`own_group`] or [`own_session`] has prepared.
+    /// Starts a command that [`set_new_group`] or [`set_new_session`] has prepared.
     pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Group> {
         // Reaps the zombies that earlier commands left.
         self.running()?;
@@ -88,13 +86,13 @@ impl Children {
         })
     }
 
-    /// Exempts the current children from [`Self::running`] and [`Self::kill`].
-    pub(super) fn spare_existing(&self) -> io::Result<()> {
-        self.0.borrow_mut().spared = list_children()?;
+    pub(super) fn exempt_existing(&self) -> io::Result<()> {
+        self.0.borrow_mut().exempt = list_children()?;
         Ok(())
     }
 
-    /// Reaps zombies, and returns the children that run. If there is none, no descendant runs except below a spared child.
+    /// Reaps zombies, and returns the running children that are not exempt. If there are none, only exempt
+    /// children and their descendants still run.
     pub(super) fn running(&self) -> io::Result<Vec<Pid>> {
         let mut table = self.0.borrow_mut();
         let mut listed = list_children()?;
@@ -102,8 +100,8 @@ impl Children {
             let mut running = Vec::new();
             for &pid in &listed {
                 if status(pid, !table.leaders.contains(&pid))?.is_some() {
-                    table.spared.retain(|spared| *spared != pid);
-                } else if !table.spared.contains(&pid) {
+                    table.exempt.retain(|exempt| *exempt != pid);
+                } else if !table.exempt.contains(&pid) {
                     running.push(pid);
                 }
             }
@@ -127,7 +125,7 @@ impl Children {
         pending().await
     }
 
-    /// Sends SIGKILL to every child that is not spared, and to its process group. Returns whether any was running.
+    /// Sends SIGKILL to every child that is not exempt, and to its process group. Returns whether any was running.
     pub(super) fn kill(&self) -> io::Result<bool> {
         // Kill the known groups first, because that works even if /proc cannot be read.
         for &leader in &self.0.borrow().leaders {
@@ -143,7 +141,6 @@ impl Children {
         Ok(!running.is_empty())
     }
 
-    /// Kills children until none runs.
     pub(super) async fn kill_and_wait(&self) -> io::Result<()> {
         let mut exits = unix::signal(SignalKind::child())?;
         while self.kill()? {
@@ -179,7 +176,6 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// How the leader ended, if it has.
     pub(super) fn status(&self) -> Option<Status> {
         status(self.leader, false).expect("a leader is not reaped")
     }
@@ -216,7 +212,7 @@ impl Drop for Group {
 
 /// The command will lead a process group, and get `death_signal` if this process dies.
 #[allow(unsafe_code, reason = "the standard library cannot set a parent-death signal")]
-pub(super) fn own_group(command: &mut Command, death_signal: Signal) {
+pub(super) fn set_new_group(command: &mut Command, death_signal: Signal) {
     let parent = getpid();
     let die_with_parent = move || {
         set_parent_process_death_signal(Some(death_signal))?;
@@ -235,7 +231,7 @@ pub(super) fn own_group(command: &mut Command, death_signal: Signal) {
     unsafe_code,
     reason = "the standard library cannot start a session or pass descriptors"
 )]
-pub(super) fn own_session(command: &mut Command, fds: Vec<RawFd>) {
+pub(super) fn set_new_session(command: &mut Command, fds: Vec<RawFd>) {
     let detach = move || {
         setsid()?;
         fds.iter().try_for_each(|&fd| fcntl(fd, libc::F_SETFD, 0))
@@ -244,15 +240,16 @@ pub(super) fn own_session(command: &mut Command, fds: Vec<RawFd>) {
     unsafe { command.pre_exec(detach) };
 }
 
-/// Both ends of a pipe. Whichever closes first makes the kernel kill a process group through the other.
+/// Both ends of a pipe. When one end closes, the kernel sends SIGKILL to the process group that is registered
+/// (`F_SETOWN`) on the other end.
 #[derive(Debug)]
 pub(super) struct Lifeline {
     _ends: [OwnedFd; 2],
 }
 
 /// Makes the kernel kill the command's whole process group when the result is dropped or this process dies.
-/// The command inherits nothing that it could close. A parent-death signal is not enough: it reaches only the
-/// leader, and a change of user clears it.
+/// The command inherits neither end of the pipe, so it cannot disable this. A parent-death signal is not
+/// enough: it reaches only the leader, and a change of user clears it.
 #[allow(unsafe_code, reason = "the standard library cannot configure a pipe's signal")]
 pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<Lifeline> {
     let (reader, writer) = io::pipe()?;

@@ -48,7 +48,8 @@ pub async fn run_program(
     let mut cause = None;
     let (status, stopped) = loop {
         tokio::select! {
-            // After a freeze of this process, the watchdog's reports must be read before the timer.
+            // If this process was paused (for example by SIGSTOP), the watchdog's reports must be read before
+            // the timer.
             biased;
             report = watchdog.channel.receive::<Report>() => match report {
                 Some(Report::Stopping(reported)) => cause = Some(reported),

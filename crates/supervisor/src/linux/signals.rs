@@ -1,4 +1,4 @@
-//! The signals that the supervisor handles, and that the watchdog ignores.
+//! The signals that the supervisor handles, and that its watchdog process ignores.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,20 +17,21 @@ pub(super) fn is_terminating(signal: i32) -> bool {
 }
 
 impl Signals {
-    /// From now on these signals no longer end the process, even after the result is dropped.
+    /// Installs the handlers. From now on these signals no longer end the process, even after the result is
+    /// dropped.
     pub(super) fn install() -> io::Result<Self> {
         let numbers = TERMINATING.into_iter().chain(FORWARDED);
         let streams = numbers.map(|number| Ok((number, signal(SignalKind::from_raw(number))?)));
         streams.collect::<io::Result<_>>().map(Self)
     }
 
-    /// Cancel-safe.
+    /// Waits for the next signal and returns its number. Cancel-safe.
     pub(super) async fn next(&mut self) -> i32 {
         self.next_of(|_| true).await
     }
 
     /// Waits for a terminating signal. The others stay pending. Cancel-safe.
-    pub(super) async fn terminated(&mut self) {
+    pub(super) async fn wait_for_termination(&mut self) {
         self.next_of(is_terminating).await;
     }
 

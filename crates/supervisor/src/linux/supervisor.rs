@@ -28,8 +28,8 @@ use crate::settings::{Connect, Error, Load, Restart, Settings};
 /// SIGHUP loads new settings.
 ///
 /// The future owns all child processes and the signal handlers. Poll it on the main thread of a runtime that
-/// has no other thread: the renewals then stop whenever the supervisor does. Fails if the settings do not work
-/// on this host, the cluster rejects the candidate, or the last stop was not clean.
+/// has no other thread: if the supervisor then hangs, its lease renewals stop too. Fails if the settings do
+/// not work on this host, the cluster rejects the candidate, or the last stop was not clean.
 pub fn run(
     settings: Settings,
     connect: Connect,
@@ -77,7 +77,7 @@ async fn supervise(mut host: Host, children: &Children, connect: &Connect) -> Re
         let settings = Rc::clone(&host.settings);
         let mut supervisor = tokio::select! {
             started = Supervisor::start(&settings, children, connect) => started?,
-            () = host.signals.terminated() => return Ok(0),
+            () = host.signals.wait_for_termination() => return Ok(0),
         };
         let ended = supervisor.run(&mut host).await;
         host.notify(State::Stopped, None);
@@ -96,12 +96,12 @@ struct Supervisor<'a> {
     context: Context<'a>,
     locks: Vec<UnixDatagram>,
     backoff: Backoff,
-    /// Set from a transfer to another candidate until the next grant. Preempting would undo the transfer.
+    /// Set from a manual transfer of the role to another candidate until the next grant. It disables
+    /// preemption, which would undo the transfer.
     was_transferred: bool,
     has_warned_of_cgroup: bool,
 }
 
-/// How one attempt to get the role ended.
 enum Attempt {
     Held(Outcome),
     WatchdogFailed(String),
@@ -109,7 +109,7 @@ enum Attempt {
 }
 
 impl<'a> Supervisor<'a> {
-    /// Checks the host, and stops whatever an earlier run left.
+    /// Checks the host, and stops any service that an earlier run left behind.
     async fn start(
         settings: &'a Settings,
         children: &'a Children,
@@ -184,7 +184,6 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Starts a watchdog, waits for the role, holds it, and gives it up.
     async fn attempt(&mut self, host: &mut Host) -> Result<Attempt, Error> {
         let (settings, children) = (self.context.settings, self.context.children);
         let started = tokio::select! {
@@ -210,7 +209,7 @@ impl<'a> Supervisor<'a> {
             Ok(tenure) => {
                 let token = tenure.grant.token;
                 let outcome = holder::hold(&mut self.context, host, &mut watchdog, tenure).await;
-                self.give_up(host, token, &outcome).await;
+                self.end_grant(host, token, &outcome).await;
                 Attempt::Held(outcome)
             }
             Err(attempt) => attempt,
@@ -254,7 +253,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Sets the rank of a standby. Returns until when it is demoted, if it is.
+    /// Sets a standby's priority and preemption delay. After a failure the priority is 0 for a while; returns
+    /// when that demotion ends.
     fn update_rank(&mut self, host: &Host) -> Option<Instant> {
         let preempt_after = host.settings.preempt_after;
         let demoted_until = self.backoff.demoted_until(preempt_after);
@@ -267,8 +267,8 @@ impl<'a> Supervisor<'a> {
         demoted_until
     }
 
-    /// Ends the grant after the service has stopped, or has failed to.
-    async fn give_up(&mut self, host: &Host, token: u64, outcome: &Outcome) {
+    /// Releases the role if the service has stopped. Otherwise lets the lease expire.
+    async fn end_grant(&mut self, host: &Host, token: u64, outcome: &Outcome) {
         self.was_transferred = outcome.cause == Cause::Requested
             && !outcome.is_terminated
             && host.settings.preempt_after.is_some()
@@ -287,7 +287,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Stays out of the election for the next delay. Returns false if the supervisor is to end.
+    /// Stays out of the election for the backoff delay. Returns false if the supervisor should exit.
     async fn back_off(&mut self, host: &mut Host) -> bool {
         let delay = self.backoff.next_delay(host.settings.backoff_max);
         let end = Instant::now() + delay;

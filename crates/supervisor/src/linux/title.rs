@@ -1,4 +1,4 @@
-//! How this process appears in `ps`.
+//! Changes the name and command line under which this process appears in `ps`.
 
 use std::ffi::CString;
 use std::{fs, io, ptr, slice};
@@ -18,7 +18,7 @@ pub(super) fn set_name(name: &str) -> io::Result<()> {
 
 /// Replaces the command line, so that a `pgrep -f NAME` or `pkill -f NAME` in a health check or hook does not
 /// match this process. Even the role's name is left out, because it is often the name of the service.
-/// `std::env::args` is of no use afterwards.
+/// `std::env::args` no longer returns the real arguments afterwards.
 #[allow(
     unsafe_code,
     reason = "the kernel reads the command line from the process's memory"

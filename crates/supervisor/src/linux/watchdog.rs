@@ -85,21 +85,20 @@ struct Watchdog {
     announcer: Option<Announcer>,
     token: u64,
     deadline: BootTime,
-    /// The active hook while it runs, and then the program.
+    /// The process group of the `--on-active` hook while it runs, and then of the program.
     group: Option<Group>,
-    /// Set once the program runs. Closing it kills the program's group.
+    /// A pipe whose closing kills the program's process group. Set once the program runs.
     lifeline: Option<Lifeline>,
     cgroup: Option<Cgroup>,
     /// While the addresses are assigned: the time of the next announcement, and the interval before it.
     announcement: Option<(BootTime, Duration)>,
-    /// The first reason to stop that [`Self::step`] found.
     cause: Option<Cause>,
     stop_signal: Signal,
-    is_orphaned: bool,
+    is_supervisor_gone: bool,
 }
 
 impl Watchdog {
-    /// Returns `None` if the supervisor ends without a grant.
+    /// Returns `None` if the supervisor exits without winning the role.
     async fn wait_for_start(mut channel: Channel) -> io::Result<Option<Self>> {
         let Some(service) = channel.receive::<Service>().await else {
             return Ok(None);
@@ -137,7 +136,7 @@ impl Watchdog {
             announcement: None,
             cause: None,
             stop_signal: Signal::TERM,
-            is_orphaned: false,
+            is_supervisor_gone: false,
         }))
     }
 
@@ -153,8 +152,8 @@ impl Watchdog {
         };
         self.channel.send(&Report::Stopping(cause.clone()));
         if self.group.is_none() {
-            // Whatever runs now was started by a hook, and the standby hook must stop it.
-            let _ = self.children.spare_existing();
+            // Whatever runs now was started by a hook, and the `--on-standby` hook must stop it.
+            let _ = self.children.exempt_existing();
         } else if !matches!(cause, Cause::Exited(_)) {
             self.stop_gracefully().await;
         }
@@ -170,7 +169,7 @@ impl Watchdog {
             result: result.clone(),
         });
         match result {
-            Err(error) if self.is_orphaned => Err(io::Error::other(error)),
+            Err(error) if self.is_supervisor_gone => Err(io::Error::other(error)),
             _ => Ok(()),
         }
     }
@@ -179,7 +178,7 @@ impl Watchdog {
         self.lifeline.as_ref().and(self.group.as_ref())
     }
 
-    /// When the stop begins, unless the deadline moves.
+    /// When the stop begins, unless the lease is renewed.
     fn stop_time(&self) -> BootTime {
         self.deadline - self.service.stop_margin
     }
@@ -214,7 +213,9 @@ impl Watchdog {
                 Status::SUCCESS => self.group = None,
                 status => return Err(Cause::Failed(format!("--on-active {status}"))),
             }
-            self.children.spare_existing().map_err(failed("list processes"))?;
+            self.children
+                .exempt_existing()
+                .map_err(failed("list processes"))?;
         }
         if let Some(mut program) = command::program(&self.service, self.token) {
             let lifeline = process::kill_group_on_close(&mut program).map_err(failed("create a pipe"))?;
@@ -236,7 +237,6 @@ impl Watchdog {
         Ok(())
     }
 
-    /// Waits until the hook or the program exits, or there is a reason to stop.
     async fn wait_for_exit(&mut self, hook_limit: Option<BootTime>) -> Result<Status, Cause> {
         loop {
             self.may_run()?;
@@ -255,7 +255,6 @@ impl Watchdog {
         }
     }
 
-    /// Asks the processes to stop, and waits until they have or must be killed.
     async fn stop_gracefully(&mut self) {
         let timeout = BootTime::now() + self.service.stop_timeout;
         let mut is_group_signalled = false;
@@ -293,7 +292,7 @@ impl Watchdog {
         let wake = self.announcement.map_or(limit, |(time, _)| time.min(limit));
         tokio::select! {
             biased;
-            order = self.channel.receive::<Order>(), if !self.is_orphaned => self.handle_order(order),
+            order = self.channel.receive::<Order>(), if !self.is_supervisor_gone => self.handle_order(order),
             _ = self.child_exits.recv() => {}
             () = self.timer.sleep_until(wake) => {}
         }
@@ -303,7 +302,7 @@ impl Watchdog {
         if let (Some(announcer), Some((time, interval))) = (&self.announcer, self.announcement)
             && time.has_passed()
         {
-            // The next repetition makes up for a failure.
+            // A failure is ignored, because the announcement is repeated.
             let _ = announcer.announce(&self.service);
             let interval = (interval * 2).min(ANNOUNCE_INTERVAL_MAX);
             self.announcement = Some((BootTime::now() + interval, interval));
@@ -351,7 +350,7 @@ impl Watchdog {
                 self.cause.get_or_insert(Cause::Requested);
             }
             Some(Order::Start { .. }) | None => {
-                self.is_orphaned = true;
+                self.is_supervisor_gone = true;
                 self.cause.get_or_insert(Cause::Requested);
             }
         }

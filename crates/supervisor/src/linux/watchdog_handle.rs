@@ -11,23 +11,21 @@ use tokio::time::timeout;
 
 use super::channel::{Channel, Report, WATCHDOG_NAME};
 use super::command;
-use super::process::{Children, Group, own_session};
+use super::process::{Children, Group, set_new_session};
 use crate::settings::Service;
 
 /// How long a watchdog may take to start, or to exit once it has nothing to do.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Dropping it makes the watchdog stop the service and exit.
+/// Dropping the handle makes the watchdog stop the service and exit.
 #[derive(Debug)]
 pub(super) struct WatchdogHandle {
     pub(super) channel: Channel,
-    /// Why the program will have no cgroup.
     pub(super) cgroup_error: Option<String>,
     process: Group,
 }
 
 impl WatchdogHandle {
-    /// Starts a watchdog and waits until it is ready.
     pub(super) async fn start(
         service: &Service,
         children: &Children,
@@ -52,10 +50,10 @@ impl WatchdogHandle {
         let mut fds = vec![theirs.as_raw_fd()];
         fds.extend(locks.iter().map(AsRawFd::as_raw_fd));
         // This path is the running binary, even after an upgrade has replaced the file.
-        let mut command = command::without_login("/proc/self/exe");
+        let mut command = command::without_credentials("/proc/self/exe");
         command.arg0(WATCHDOG_NAME).args(fds.iter().map(RawFd::to_string));
-        own_session(&mut command, fds);
-        children.spare_existing()?;
+        set_new_session(&mut command, fds);
+        children.exempt_existing()?;
         let process = children.spawn(&mut command)?;
         Ok(Self {
             channel,

@@ -166,7 +166,8 @@ struct Configuration {
     done: u128,
 }
 
-/// A set of configurations, none of which subsumes another.
+/// A set of configurations, none of which subsumes another. Each key omits the lost calls from `done`; its
+/// value lists the alternative masks of lost calls that have taken effect.
 #[derive(Debug, Default)]
 struct Configurations(HashMap<Configuration, Vec<u128>>);
 
@@ -199,17 +200,14 @@ impl Configurations {
 }
 
 struct Search {
-    /// The transition of the call in each slot.
     transitions: [Transition; SLOTS as usize],
-    /// The mask of occupied slots.
-    in_flight: u128,
+    in_flight: u128, // The mask of occupied slots.
     /// The mask of slots whose calls will never return.
     lost: u128,
     configurations: Configurations,
     steps_left: usize,
 }
 
-/// Iterates over the slots whose bits are set.
 fn slots_in(mut bits: u128) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
         let slot = bits.trailing_zeros();
@@ -219,7 +217,6 @@ fn slots_in(mut bits: u128) -> impl Iterator<Item = u32> {
 }
 
 impl Search {
-    /// Assigns a slot to a call, if one is free.
     fn begin(&mut self, transition: Transition, lost: bool) -> Option<u32> {
         let slot = slots_in(!self.in_flight).next()?;
         self.transitions[slot as usize] = transition;
@@ -234,8 +231,8 @@ impl Search {
         let bit = 1 << slot;
         let mut surviving = Configurations::default();
         let mut seen = Configurations::default();
-        let mut open = self.configurations.take();
-        while let Some(configuration) = open.pop() {
+        let mut pending = self.configurations.take();
+        while let Some(configuration) = pending.pop() {
             self.steps_left = self.steps_left.checked_sub(1)?;
             let configuration = self.with_reads(configuration);
             if configuration.done & bit != 0 {
@@ -248,7 +245,7 @@ impl Search {
                     self.lost,
                 );
             } else if seen.add(configuration, self.lost) {
-                open.extend(self.after(configuration));
+                pending.extend(self.successors(configuration));
             }
         }
         self.in_flight &= !bit;
@@ -258,7 +255,7 @@ impl Search {
     }
 
     /// Returns the configurations that result from linearizing one more write.
-    fn after(&self, configuration: Configuration) -> impl Iterator<Item = Configuration> {
+    fn successors(&self, configuration: Configuration) -> impl Iterator<Item = Configuration> {
         let next = slots_in(self.in_flight & !configuration.done);
         next.filter_map(move |slot| {
             let transition = self.transitions[slot as usize];
@@ -296,15 +293,15 @@ impl Search {
     /// Frees the slots of lost calls that have taken effect in every configuration, as if they had returned.
     fn retire_used_lost_calls(&mut self) {
         let used = self.configurations.0.values().flatten();
-        let settled = used.fold(self.lost, |all, used| all & used);
-        if settled == 0 || self.configurations.0.is_empty() {
+        let used_by_all = used.fold(self.lost, |all, used| all & used);
+        if used_by_all == 0 || self.configurations.0.is_empty() {
             return;
         }
         for uses in self.configurations.0.values_mut() {
-            uses.iter_mut().for_each(|used| *used &= !settled);
+            uses.iter_mut().for_each(|used| *used &= !used_by_all);
         }
-        self.lost &= !settled;
-        self.in_flight &= !settled;
+        self.lost &= !used_by_all;
+        self.in_flight &= !used_by_all;
     }
 }
 

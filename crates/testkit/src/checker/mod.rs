@@ -3,7 +3,8 @@
 //! The cluster's history is totally ordered by revision, so no search is needed; etcd's own validators work
 //! the same way. Each executed write has the revision of its change, and each read the revision in its
 //! response. The checker verifies that these revisions explain every response and agree with real time. A
-//! record without violations is linearizable, with the history as its witness. The checker does no I/O.
+//! record without violations is linearizable, because the history itself is a valid order. The checker does
+//! no I/O.
 //!
 //! The history is under test too: if the watch that collected it drops a change, an acknowledged write is
 //! reported as lost.
@@ -163,7 +164,6 @@ pub fn check(record: &Record, history: &[Change], end: &BTreeMap<String, String>
     violations
 }
 
-/// The history of changes, indexed by key and value.
 struct Effects<'a> {
     /// The revisions at which each value was written to each key.
     revisions: BTreeMap<&'a str, BTreeMap<&'a str, Vec<u64>>>,

@@ -37,7 +37,6 @@ fn change(revision: u64, key: &str, value: &str) -> Change {
     }
 }
 
-/// A record, with the history and the final state to check it against.
 struct Scenario {
     record: Record,
     history: Vec<Change>,
@@ -176,7 +175,7 @@ fn every_broken_history_is_caught() {
             &["the write of y4 to y took effect at revision 13, although revision 14 was known"],
         ),
         (
-            "the history goes back",
+            "a revision in the history decreases",
             |scenario| {
                 let write = wrote("z", "z1", (7, 300), WriteOutcome::Acknowledged);
                 scenario.record.writes.push(write);
@@ -224,7 +223,7 @@ fn failed_calls_are_listed() {
     assert_eq!(
         record.failed().len(),
         4,
-        "two unknown, one not executed, one read: {:?}",
+        "expected two unknown writes, one unexecuted write and one failed read: {:?}",
         record.failed()
     );
 }

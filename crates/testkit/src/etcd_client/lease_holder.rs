@@ -6,7 +6,6 @@ use etcd_client::{Client, Error};
 use tokio::time::{sleep, timeout};
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-/// The client abandons a connection that does not respond within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn keep_lease_alive(endpoint: &str, lease: i64) -> String {

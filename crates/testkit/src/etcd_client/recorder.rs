@@ -1,4 +1,4 @@
-//! The scenarios, and the recorder of their transcripts.
+//! Runs fixed sequences of `etcd-client` calls, and records each call and its response in a transcript.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -44,7 +44,6 @@ struct Recorder {
     transcript: Transcript,
 }
 
-/// The result of a call, or a timeout.
 type CallResult<T> = Result<Result<T, Error>, Elapsed>;
 
 /// Makes a call and records the result under the call's source text.
@@ -55,7 +54,6 @@ macro_rules! call {
     }};
 }
 
-/// Opens a stream and records whether that succeeded.
 macro_rules! open {
     ($recorder:ident, $($call:tt)+) => {{
         let response = timeout(CALL_TIMEOUT, $recorder.client.$($call)+).await;
@@ -354,7 +352,7 @@ impl Recorder {
         let with = |lease| Some(LockOptions::new().with_lease(lease));
         call!(self, lock("l", with(21)));
         call!(self, lock("l", with(21)));
-        // The second lock request waits for the first lock.
+        // The second lock request waits for the first. Lock keys end with the lease id in hex: 21 is `l/15`.
         let mut other = self.client.clone();
         let waiter = tokio::spawn(async move { timeout(CALL_TIMEOUT, other.lock("l", with(22))).await });
         while !self.key_exists("l/16").await {}

@@ -1,4 +1,4 @@
-//! The scenarios that can be run, and the result of running one.
+//! The scenarios (fixed sequences of calls to one etcd service), and the transcript of running one.
 
 /// The scenario to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,11 +18,9 @@ use super::generator::RequestGenerator;
 use crate::record::Span;
 use crate::record::keys::{Call, CallOutcome};
 
-/// The gRPC deadline of a call.
 const DEADLINE: Duration = Duration::from_secs(4);
 /// A local timeout for calls that hang past their gRPC deadline.
 const HANG_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of calls after which the revisions from before the workload are compacted.
 const CALLS_BEFORE_COMPACTION: usize = 100;
 
 pub(super) struct Actor {
@@ -30,7 +28,6 @@ pub(super) struct Actor {
     pub(super) generator: RequestGenerator,
     pub(super) began: Instant,
     pub(super) pause: Duration,
-    /// The revision to compact to, if this client compacts.
     pub(super) compact: Option<i64>,
     pub(super) succeeded: Arc<AtomicU64>,
 }
@@ -79,7 +76,6 @@ impl Actor {
     }
 }
 
-/// Makes one call and records its outcome and timing.
 pub(super) async fn call(client: KvClient<Channel>, request: Request, began: Instant) -> Call {
     let now_ns = || u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
     let called_ns = now_ns();

@@ -297,7 +297,7 @@ impl Group {
         let waited = time::timeout(timeout, polling).await;
         waited.map_err(|_| {
             let what = "all replicas are voters of one cluster with one leader";
-            KitError::waited(what, timeout, format!("{last:?}"))
+            KitError::timed_out(what, timeout, format!("{last:?}"))
         })
     }
 
@@ -339,7 +339,7 @@ impl Group {
         };
         let agreed = time::timeout(timeout, agreed).await;
         client.close().await;
-        agreed.map_err(|_| KitError::waited("all replicas know a leader that responds", timeout, last))
+        agreed.map_err(|_| KitError::timed_out("all replicas know a leader that responds", timeout, last))
     }
 }
 

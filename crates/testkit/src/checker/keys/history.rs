@@ -1,6 +1,4 @@
 //! Reconstructs the state of each key at each revision from watch events, which it assumes to be correct.
-//!
-//! A lookup searches only the changes of one key.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -8,7 +6,6 @@ use std::ops::Bound::{Included, Unbounded};
 use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
 
-/// Events indexed by revision and by key.
 #[derive(Debug)]
 pub(super) struct History<'a> {
     by_revision: BTreeMap<i64, Vec<&'a KeyValue>>,
@@ -24,7 +21,6 @@ pub(super) fn covers(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
     }
 }
 
-/// Returns the key-value pair after an event, or `None` for a deletion.
 pub(super) fn kv_after(event: &Event) -> Option<&KeyValue> {
     event.kv.as_ref().filter(|_| event.r#type() == EventType::Put)
 }
@@ -47,14 +43,12 @@ impl<'a> History<'a> {
         &self.by_revision
     }
 
-    /// Returns a key's state at a revision.
     pub(super) fn at(&self, key: &[u8], revision: i64) -> Option<&'a KeyValue> {
         let events = self.by_key.get(key)?;
         let end = events.partition_point(|event| revision_of(event) <= revision);
         kv_after(events[end.checked_sub(1)?])
     }
 
-    /// Returns a range's state at a revision, in key order.
     pub(super) fn range(&self, key: &[u8], range_end: &[u8], revision: i64) -> Vec<&'a KeyValue> {
         let keys = self
             .by_key
@@ -64,7 +58,6 @@ impl<'a> History<'a> {
         in_range.filter_map(|key| self.at(key, revision)).collect()
     }
 
-    /// Returns the event of a key at exactly this revision.
     pub(super) fn event(&self, key: &[u8], revision: i64) -> Option<&'a Event> {
         let events = self.by_key.get(key)?;
         let index = events.partition_point(|event| revision_of(event) < revision);

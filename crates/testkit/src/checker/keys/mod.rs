@@ -9,8 +9,8 @@
 //! - Each watch keeps etcd's guarantees; see [`Guarantee`].
 //!
 //! A call whose response was lost is matched to a revision by the unique values that it writes. A revision
-//! that only deletes is accepted if any such call could have created it. The check does no I/O and takes O(n
-//! log n) time.
+//! that only deletes is accepted if any call with a lost response could have created it. The check does no
+//! I/O and takes O(n log n) time.
 
 mod describe;
 mod history;
@@ -144,7 +144,7 @@ pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
         history: &history,
         explained: BTreeSet::new(),
         points: Vec::new(),
-        lost: Vec::new(),
+        unmatched_calls: Vec::new(),
         violations: Vec::new(),
     };
     for pair in record.history.windows(2) {
@@ -187,7 +187,7 @@ struct Checker<'a> {
     explained: BTreeSet<i64>,
     points: Vec<(Point, &'a Call)>,
     /// Calls with an unknown outcome, none of whose values appears in the history.
-    lost: Vec<&'a Call>,
+    unmatched_calls: Vec<&'a Call>,
     violations: Vec<KeysViolation>,
 }
 
@@ -221,7 +221,6 @@ impl<'a> Checker<'a> {
         self.add_point(call, revision, wrote, true);
     }
 
-    /// Checks that the history has exactly the changes that a write should have made.
     fn check_effect(&mut self, call: &Call, revision: i64, made: &[&KeyValue], execution: &Execution<'_>) {
         let request = || describe::request(&call.request);
         if !is_explained(self.history, revision, execution) {
@@ -266,11 +265,11 @@ impl<'a> Checker<'a> {
             self.violations.push(KeysViolation::Refused { request, why });
         }
         let mut values = Vec::new();
-        values_of(&call.request, &mut values);
+        collect_put_values(&call.request, &mut values);
         let revision = values.iter().find_map(|value| written.get(value)?.first());
         let Some(&revision) = revision else {
             if matches!(call.told, CallOutcome::Unknown(_)) {
-                self.lost.push(call);
+                self.unmatched_calls.push(call);
             }
             return;
         };
@@ -302,9 +301,9 @@ impl<'a> Checker<'a> {
                 execution.execute(&call.request);
                 is_explained(self.history, *revision, &execution)
             };
-            match self.lost.iter().position(could_explain) {
+            match self.unmatched_calls.iter().position(could_explain) {
                 Some(index) => {
-                    self.lost.swap_remove(index);
+                    self.unmatched_calls.swap_remove(index);
                 }
                 None => self.violations.push(KeysViolation::Invented {
                     revision: *revision,
@@ -381,14 +380,13 @@ fn wrote(response: &Response) -> bool {
     }
 }
 
-/// Collects the values that a request may write.
-fn values_of<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
+fn collect_put_values<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
     match request {
         Request::RequestPut(request) => values.push(&request.value),
         Request::RequestTxn(request) => {
             let ops = request.success.iter().chain(&request.failure);
             ops.filter_map(|op| op.request.as_ref())
-                .for_each(|op| values_of(op, values));
+                .for_each(|op| collect_put_values(op, values));
         }
         Request::RequestRange(_) | Request::RequestDeleteRange(_) => {}
     }
@@ -429,8 +427,8 @@ fn action_of(request: &Request, response: &Response) -> Option<Action> {
     let value = |kv: Option<&KeyValue>| kv.map(|kv| kv.value.clone());
     match (request, response) {
         (Request::RequestRange(sent), Response::ResponseRange(received)) => {
-            let is_now = !sent.serializable && sent.revision == 0;
-            is_now.then(|| Action::Read(value(received.kvs.first())))
+            let is_linearizable = !sent.serializable && sent.revision == 0;
+            is_linearizable.then(|| Action::Read(value(received.kvs.first())))
         }
         (Request::RequestPut(sent), Response::ResponsePut(received)) => Some(if sent.prev_kv {
             Action::Swap(value(received.prev_kv.as_ref()), Some(sent.value.clone()))
@@ -455,7 +453,6 @@ fn action_of(request: &Request, response: &Response) -> Option<Action> {
     }
 }
 
-/// Returns a call's action, assuming that it took effect.
 fn assumed_action_of(request: &Request) -> Option<Action> {
     use quorate_api::etcdserverpb::compare::TargetUnion;
     match request {

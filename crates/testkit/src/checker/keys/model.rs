@@ -143,14 +143,14 @@ impl<'a> Execution<'a> {
     fn holds(&self, compare: &Compare) -> bool {
         let found = self.range(&compare.key, &compare.range_end);
         if found.is_empty() {
-            return compare.target() != CompareTarget::Value && meets(compare, &KeyValue::default());
+            return compare.target() != CompareTarget::Value && satisfies(compare, &KeyValue::default());
         }
-        found.iter().all(|kv| meets(compare, kv))
+        found.iter().all(|kv| satisfies(compare, kv))
     }
 }
 
-fn meets(compare: &Compare, kv: &KeyValue) -> bool {
-    // An operand of another type than the target counts as zero, or as empty.
+fn satisfies(compare: &Compare, kv: &KeyValue) -> bool {
+    // An operand whose type does not match the target counts as zero, or as empty.
     let order = match (compare.target(), &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(version))) => kv.version.cmp(version),
         (CompareTarget::Version, _) => kv.version.cmp(&0),

@@ -165,7 +165,8 @@ fn progress(revision: i64) -> WatchResponse {
     }
 }
 
-/// Changes (revision): a=1 (1), b=2! (2), a=3 and c=4 (3), a deleted (4), a=5 (5), b, c deleted (6), d=6 (7).
+/// A correct record. Its changes by revision: 1: a=1, 2: b=2!, 3: a=3 and c=4, 4: a deleted, 5: a=5, 6: b and
+/// c deleted, 7: d=6.
 fn good() -> Scenario {
     let mut scenario = Scenario::default();
     scenario
@@ -211,7 +212,7 @@ fn correct_record_passes() {
     assert_eq!(
         scenario.record.watches[2].responses.len(),
         4,
-        "created, two deletions, progress"
+        "one creation, two deletion and one progress response"
     );
 }
 
@@ -332,7 +333,7 @@ fn each_injected_fault_is_reported() {
             &["`put a=y` was rejected: it exists"],
         ),
         (
-            "one revision for two writes",
+            "two writes report the same revision",
             |record| {
                 let twin = record.calls[9].clone();
                 record.calls.push(twin);
@@ -382,9 +383,13 @@ fn each_watch_guarantee_is_checked() {
             |watched| watched.request.range_end = "d".into(),
             &[Filter],
         ),
-        ("out of order", |watched| watched.responses.swap(2, 3), &[Ordered]),
         (
-            "an event twice",
+            "events are swapped",
+            |watched| watched.responses.swap(2, 3),
+            &[Ordered],
+        ),
+        (
+            "an event is delivered twice",
             |watched| {
                 let twice = watched.responses[3].events[0].clone();
                 watched.responses[3].events.push(twice);

@@ -69,7 +69,6 @@ pub(super) fn check(
     })
 }
 
-/// Returns whether an event matches a watch's range and filters.
 pub(super) fn wants(watched: &RecordedWatch, event: &Event) -> bool {
     let request = &watched.request;
     let unwanted = match event.r#type() {
@@ -82,15 +81,14 @@ pub(super) fn wants(watched: &RecordedWatch, event: &Event) -> bool {
 
 fn violations_of(watched: &RecordedWatch, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
     let mut broken = Vec::new();
-    // The highest revision of any event received so far.
-    let mut last = 0;
-    let mut bookmark = 0;
+    let mut last = 0; // The highest revision of any event received so far.
+    let mut max_progress = 0;
     let mut received: BTreeSet<(i64, &[u8])> = BTreeSet::new();
     for response in &watched.responses {
         if response.events.is_empty() {
             if !response.created && !response.canceled {
                 let progress = response.header.as_ref().map_or(0, |header| header.revision);
-                bookmark = bookmark.max(progress);
+                max_progress = max_progress.max(progress);
             }
             continue;
         }
@@ -107,7 +105,7 @@ fn violations_of(watched: &RecordedWatch, history: &History<'_>, end: i64) -> Ve
             if revision < last {
                 broken.push((Guarantee::Ordered, revision));
             }
-            if revision <= bookmark {
+            if revision <= max_progress {
                 broken.push((Guarantee::Bookmarkable, revision));
             }
             if !received.insert((revision, key)) {
@@ -117,11 +115,10 @@ fn violations_of(watched: &RecordedWatch, history: &History<'_>, end: i64) -> Ve
             broken.extend(check_event(watched, history, event).map(|guarantee| (guarantee, revision)));
         }
     }
-    check_omissions(watched, history, end, &received, bookmark, &mut broken);
+    check_omissions(watched, history, end, &received, max_progress, &mut broken);
     broken
 }
 
-/// Returns the guarantee that a single event violates, if any.
 fn check_event(watched: &RecordedWatch, history: &History<'_>, event: &Event) -> Option<Guarantee> {
     let kv = event.kv.as_ref()?;
     let before = history.at(&kv.key, kv.mod_revision - 1);
@@ -145,13 +142,17 @@ fn check_omissions(
     history: &History<'_>,
     end: i64,
     received: &BTreeSet<(i64, &[u8])>,
-    bookmark: i64,
+    max_progress: i64,
     broken: &mut Vec<(Guarantee, i64)>,
 ) {
     let from = watched.request.start_revision;
     let first = received.first().map(|(revision, _)| *revision);
     let last = received.last().map_or(0, |(revision, _)| *revision);
-    let until = if watched.complete { end } else { last.max(bookmark) };
+    let until = if watched.complete {
+        end
+    } else {
+        last.max(max_progress)
+    };
     if until < from {
         return;
     }
@@ -163,7 +164,7 @@ fn check_omissions(
         if is_missing {
             broken.push(match first {
                 Some(first) if *revision < first => (Guarantee::Resumable, *revision),
-                _ if *revision > last && *revision <= bookmark => (Guarantee::Bookmarkable, *revision),
+                _ if *revision > last && *revision <= max_progress => (Guarantee::Bookmarkable, *revision),
                 _ => (Guarantee::Reliable, *revision),
             });
         }

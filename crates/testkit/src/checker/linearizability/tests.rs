@@ -57,7 +57,7 @@ fn known_histories_get_the_expected_result() {
             Violated(2),
         ),
         (
-            "a lost write may come late",
+            "a lost write may take effect late",
             vec![write(1, 1, 0), write(2, 2, 3), read(2, 4, 5), read(1, 6, 7)],
             Linearizable,
         ),
@@ -72,7 +72,7 @@ fn known_histories_get_the_expected_result() {
             Violated(0),
         ),
         (
-            "a lost update",
+            "two sequential swaps both find the initial value",
             vec![swap(0, 1, 1, 2), swap(0, 2, 3, 4)],
             Violated(1),
         ),
@@ -100,7 +100,7 @@ fn known_histories_get_the_expected_result() {
             Linearizable,
         ),
         (
-            "calls that touch at one instant overlap",
+            "a call that starts as another returns overlaps it",
             vec![write(1, 1, 5), read(0, 5, 6)],
             Linearizable,
         ),
@@ -169,7 +169,7 @@ fn search_agrees_with_brute_force_on_small_histories() {
 
 /// Generates a linearizable history of `10 * count` calls, about five of them in flight at a time. One write
 /// in a hundred has an unknown outcome.
-fn large(count: u64) -> Vec<Operation> {
+fn large_history(count: u64) -> Vec<Operation> {
     let mut rng = StdRng::seed_from_u64(count);
     let (mut state, mut last) = (0, 0);
     let mut operations = Vec::new();
@@ -200,7 +200,7 @@ fn large(count: u64) -> Vec<Operation> {
 
 #[test]
 fn stale_read_among_ten_thousand_calls_is_found() {
-    let good = large(1_000);
+    let good = large_history(1_000);
     assert_eq!(check(&good, STEPS), Verdict::Linearizable);
     let index = good
         .iter()
