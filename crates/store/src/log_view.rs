@@ -443,11 +443,11 @@ mod tests {
         ];
         for (name, steps, want) in cases {
             let view = run(steps).unwrap_or_else(|violation| panic!("{name}: {violation}"));
-            let Lookup::InMemory(item) = view.read(0, u64::MAX, usize::MAX) else {
+            let Lookup::InMemory(found) = view.read(0, u64::MAX, usize::MAX) else {
                 panic!("{name}: the whole log should be in memory");
             };
-            let item = item.iter().map(|e| e.position.index.0).collect();
-            assert_eq!((view.state().purged, view.state().last, item), want, "{name}");
+            let found = found.iter().map(|e| e.position.index.0).collect();
+            assert_eq!((view.state().purged, view.state().last, found), want, "{name}");
         }
     }
 
