@@ -139,9 +139,9 @@ impl Recovery {
         self.last
     }
 
-    /// Creates the new cluster. Its only member gets the addresses in `listed`, or keeps its old ones. Every
-    /// entry in the log is kept, including uncommitted ones. Parts of it block the calling thread. Fails with
-    /// [`RecoverError`] if the addresses are unknown or the new data cannot be written.
+    /// Creates the new cluster. Its only member gets the configured addresses `listed`, or keeps its old
+    /// ones. Every entry in the log is kept, including uncommitted ones. Some steps block the calling thread.
+    /// Fails with [`RecoverError`] if the addresses are unknown or the new data cannot be written.
     pub async fn run(self, listed: Option<&MemberConfig>) -> Result<Recovered, RecoverError> {
         self.run_with(listed, &[]).await
     }
@@ -304,10 +304,10 @@ mod tests {
             client_address: "new:3".to_owned(),
         };
         let cases = [
-            ("not listed", None, Some(known("old:1")), Some("old:1")),
+            ("no new address", None, Some(known("old:1")), Some("old:1")),
             ("moved", Some(&listed), Some(known("old:1")), Some("new:1")),
-            ("listed only", Some(&listed), None, Some("new:1")),
-            ("unknown", None, None, None),
+            ("no old address", Some(&listed), None, Some("new:1")),
+            ("no address at all", None, None, None),
         ];
         for (case, listed, known, want) in cases {
             let got = member(&identity(), listed, known);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn the_takeover_comes_after_everything_that_was_seen() {
+    fn the_recovery_term_is_later_than_the_last_vote_and_entry() {
         let vote = |term| Vote {
             term: Term(term),
             node: NodeId(1),

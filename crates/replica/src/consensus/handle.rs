@@ -61,7 +61,6 @@ pub(crate) struct Consensus {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct QuorumAck(Option<SerdeInstantOf<TypeConfig>>);
 
-/// Why Raft returned no read index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unconfirmed {
     NotLeader,
@@ -85,7 +84,6 @@ pub(crate) struct LatestMembers {
     pub(crate) is_committed: bool,
 }
 
-/// Writes and reads.
 impl Consensus {
     /// Waits until Raft has appended or rejected `entries`, but not for the commit.
     pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> Submitted {
@@ -112,17 +110,17 @@ impl Consensus {
     /// Returns the term and that index.
     pub(crate) async fn read_index(&self) -> Result<(Term, Index), Unconfirmed> {
         loop {
-            let serving = *self.applied_term.borrow();
+            let applied_before = *self.applied_term.borrow();
             let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
             let read = read.map_err(|error| match error {
                 RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => Unconfirmed::NotLeader,
                 RaftError::APIError(_) => Unconfirmed::NoQuorum,
                 RaftError::Fatal(_) => Unconfirmed::Stopped,
             })?;
-            // Repeat a round that began before the leader's first entry was applied: until then,
-            // `workarounds::voter_log` responds on behalf of voters. That entry is applied by now.
+            // Until the leader's first entry is applied, `workarounds::voter_log` fabricates voters'
+            // responses. A round that began that early proves nothing, so repeat it.
             let leader = LeaderTerm::of(read.committed_leader_id());
-            if serving == Some(leader) {
+            if applied_before == Some(leader) {
                 return Ok((leader.term, Index(read.index())));
             }
         }
@@ -144,7 +142,6 @@ impl Consensus {
     }
 }
 
-/// Membership.
 impl Consensus {
     pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
         let server = self.raft.server_metrics();
@@ -172,7 +169,6 @@ impl Consensus {
         committed_members(&self.raft).await.ok()
     }
 
-    /// Whether the latest membership is a joint configuration.
     pub(crate) fn is_changing_voters(&self) -> bool {
         effective(&self.raft).get_joint_config().len() > 1
     }
@@ -207,7 +203,7 @@ impl Consensus {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(MemberError::NotLeader),
             Err(RaftError::APIError(error)) => {
-                // The plan has checked the same rules, so this is a race with a leader change.
+                // `membership::plan` has checked the same rules, so this is a race with a leader change.
                 tracing::debug!(%error, "Raft rejected a membership change");
                 Err(MemberError::Busy)
             }
@@ -216,7 +212,6 @@ impl Consensus {
     }
 }
 
-/// Status and control.
 impl Consensus {
     pub(crate) fn role(&self) -> Role {
         let state = self.raft.metrics().borrow_watched().state;

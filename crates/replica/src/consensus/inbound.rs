@@ -162,14 +162,14 @@ impl Consensus {
         loop {
             let follows = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
             let voter = self.observed.voter_state(follows);
-            let settled = !asks_bypass || follows.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
-            if settled || timeout_at(deadline, changes.changed()).await.is_err() {
+            let can_decide =
+                !asks_bypass || follows.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
+            if can_decide || timeout_at(deadline, changes.changed()).await.is_err() {
                 return Ok(vote_gate::decide(&voter, candidate, asks_bypass));
             }
         }
     }
 
-    /// Rejects a candidate without passing its request to Raft.
     async fn reject_vote(&self) -> Result<wire::VoteResponse, Status> {
         let vote = current_vote(&self.raft).await.map_err(stopped)?;
         Ok(wire::VoteResponse {
@@ -215,6 +215,7 @@ fn appends(
                     if let Some(leader_term) = leader_term_of(&request.vote) {
                         observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
                         observed.record_append(leader_term, boot);
+                        // A leader that was reported as silent is ignored during the election.
                         if let Some(until) = observed.bound_until(leader_term) {
                             tokio::time::sleep_until(until).await;
                         }

@@ -2,8 +2,8 @@
 //!
 //! It never names a leader that is known to have crashed, nor one that has not been heard since this replica
 //! started: the vote on disk may be for a leader that died long ago. `serving` becomes true once this replica
-//! leads and has applied the first entry of its term, so that its state includes all that earlier leaders
-//! acknowledged.
+//! leads and has applied the first entry of its term, so that its state includes every write that earlier
+//! leaders acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,6 @@ use super::term::LeaderTerm;
 use crate::base::leadership::{ChangeReason, Leader, LeaderChange, Leadership, Step};
 use crate::base::metrics::Metrics;
 
-/// Publishes the leadership, the members and each leader change.
 pub(crate) struct LeadershipTask {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
@@ -92,20 +91,21 @@ impl LeadershipTask {
             if now.serving {
                 self.timeline.mark(Step::FirstCommit);
             }
-            // Notify subscribers when only the voters change too, because they may show who votes.
+            // Notify subscribers when only the voters change too, because subscribers may display the voter
+            // set.
             let voters_changed = std::mem::replace(&mut voters, new_voters.clone()) != new_voters;
             self.members
                 .send_if_modified(|old| std::mem::replace(old, members.clone()) != members || voters_changed);
             // This replica counts as the leader once it serves, and another replica as soon as it is known.
-            let settled = now.leader.as_ref().filter(|_| !now.is_me || now.serving);
-            let settled = settled.map(|leader| LeaderTerm {
+            let established = now.leader.as_ref().filter(|_| !now.is_me || now.serving);
+            let established = established.map(|leader| LeaderTerm {
                 term: now.term,
                 leader: leader.node,
             });
             // Record the change before publishing the leader, because a waiter may read it at once.
-            let change = if settled > known {
+            let change = if established > known {
                 let took = leaderless_since.map(|since| since.elapsed()).unwrap_or_default();
-                self.record_change(std::mem::replace(&mut known, settled), settled, took)
+                self.record_change(std::mem::replace(&mut known, established), established, took)
             } else {
                 None
             };
@@ -114,19 +114,19 @@ impl LeadershipTask {
             if let Some(change) = change {
                 self.log_change(&change);
             }
-            if settled.is_some() {
+            if established.is_some() {
                 leaderless_since = None;
             } else if now.leader.is_none() {
                 leaderless_since.get_or_insert_with(Instant::now);
             }
-            let gone = tokio::select! {
+            let should_stop = tokio::select! {
                 changed = raft.changed() => changed.is_err(),
                 changed = self.applied_term.changed() => changed.is_err(),
                 changed = self.isolated.changed() => changed.is_err(),
                 () = observed.changed() => false,
                 () = stop.cancelled() => true,
             };
-            if gone {
+            if should_stop {
                 return;
             }
         }
@@ -151,7 +151,6 @@ impl LeadershipTask {
         }
     }
 
-    /// Records a leader change and returns it, or `None` if the leader has not changed.
     fn record_change(
         &self,
         old: Option<LeaderTerm>,
@@ -257,7 +256,6 @@ mod tests {
         }
     }
 
-    /// A membership with one voter set, or a joint one with two.
     fn voters(sets: &[&[u64]]) -> Membership {
         let sets: Vec<BTreeSet<NodeId>> = sets
             .iter()
@@ -288,13 +286,7 @@ mod tests {
             bool,
         );
         let cases: &[Case<'_>] = &[
-            (
-                "our vote is the second of three",
-                three,
-                (7, 2, false),
-                to_node_2,
-                true,
-            ),
+            ("2 of 3 is a majority", three, (7, 2, false), to_node_2, true),
             ("two voters", &[&[1, 2]], (7, 2, false), to_node_2, true),
             (
                 "the vote is already committed",
@@ -305,7 +297,7 @@ mod tests {
             ),
             ("we still lead", three, (6, 1, true), to_node_2, false),
             ("another candidate", three, (7, 3, false), to_node_2, false),
-            ("five need a third vote", five, (7, 2, false), to_node_2, false),
+            ("2 of 5 is no majority", five, (7, 2, false), to_node_2, false),
             (
                 "a joint configuration may need a third vote",
                 &[&[1, 2, 3], &[2, 3, 4]],
@@ -348,9 +340,9 @@ mod tests {
             bool,
         );
         let cases: &[Case<'_>] = &[
-            ("two of three are left", three, (7, 2, false), dead, true),
+            ("2 of 3 is a majority", three, (7, 2, false), dead, true),
             ("after a failed election", three, (9, 2, false), dead, true),
-            ("five need a third vote", five, (7, 2, false), dead, false),
+            ("2 of 5 is no majority", five, (7, 2, false), dead, false),
             (
                 "our own candidacy needs a second vote",
                 three,

@@ -25,7 +25,7 @@ use super::liveness::links::Links;
 use super::liveness::locator::Locator;
 use super::liveness::peer_table::PeerTable;
 use super::membership::copy_check::{CopyCheck, CopyCheckTask};
-use super::membership::removed::Removed;
+use super::membership::removed::RemovalCheck;
 use super::raft::config::config;
 use super::raft::instance::Raft;
 use super::raft::log::RaftLog;
@@ -49,7 +49,6 @@ use crate::state::digests::Digests;
 /// applies.
 const CRASH_REPORTS_MAX: usize = 64;
 
-/// The settings and dependencies of the consensus layer.
 pub(crate) struct Setup<'a> {
     pub(crate) identity: Identity,
     pub(crate) incarnation: Incarnation,
@@ -75,7 +74,6 @@ pub(crate) struct Setup<'a> {
 }
 
 impl Setup<'_> {
-    /// Restores the state from the store, and starts Raft.
     pub(crate) async fn start(self) -> Result<Consensus, Fault> {
         let me = self.identity.node;
         let caller = Caller {
@@ -93,7 +91,8 @@ impl Setup<'_> {
             stored_indexes,
             applied_term.clone(),
         );
-        // Only a replica that has voted before can have promised a leader its lease.
+        // Only a replica that has voted before may have promised a leader not to vote during that leader's
+        // lease.
         let no_votes_for = match self.store.log_state().vote {
             Some(_) if !self.forming => self.timing.election_max,
             _ => Duration::ZERO,
@@ -107,7 +106,7 @@ impl Setup<'_> {
             applied_term_sender,
             self.faults.clone(),
         );
-        let (log_parts, succession) = (state.parts(), state.succession());
+        let (chunk_ends, succession) = (state.chunk_ends(), state.succession());
         let raft_fault = |why: String| Fault::Raft { why };
         let config = config(self.identity.cluster, self.timing, self.snapshot);
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
@@ -123,13 +122,13 @@ impl Setup<'_> {
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
         let tasks = self.tasks;
-        tasks.spawn(log_size::cut_by_bytes(
+        tasks.spawn(log_size::purge_by_bytes(
             raft.clone(),
-            log_parts,
+            chunk_ends,
             tasks.stop_token(),
         ));
         let keep = self.snapshot.keep;
-        tasks.spawn(log_size::cut_by_entries(raft.clone(), keep, tasks.stop_token()));
+        tasks.spawn(log_size::purge_by_entries(raft.clone(), keep, tasks.stop_token()));
         tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop_token()));
 
         let (transfers, transfer_task) = TransferTask::new(
@@ -228,8 +227,6 @@ impl Setup<'_> {
         self.tasks.spawn(crash.run(reported, self.tasks.stop_token()));
     }
 
-    /// Starts the liveness links, and the checks for this replica's removal, for a copied directory and for
-    /// diverged state.
     fn start_peer_checks(&self, consensus: &Consensus) {
         let Consensus { me, raft, peers, .. } = consensus;
         let links = Links {
@@ -249,7 +246,7 @@ impl Setup<'_> {
             members: self.members.subscribe(),
         };
         self.tasks.spawn(locator.run(self.tasks.stop_token()));
-        let removed = Removed {
+        let removal_check = RemovalCheck {
             me: *me,
             cluster: self.identity.cluster,
             raft: raft.clone(),
@@ -258,7 +255,7 @@ impl Setup<'_> {
             leadership: self.leadership.subscribe(),
             faults: self.faults.clone(),
         };
-        self.tasks.spawn(removed.run(self.tasks.stop_token()));
+        self.tasks.spawn(removal_check.run(self.tasks.stop_token()));
         let copy_check = CopyCheckTask {
             check: self.copy_check.clone(),
             raft: raft.clone(),

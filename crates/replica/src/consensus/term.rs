@@ -18,7 +18,7 @@ impl fmt::Display for LeaderTerm {
     }
 }
 
-/// Two leaderships whose entries are adjacent in the log.
+/// A leader change in the log: the first entry of `next` directly follows the last entry of `previous`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Succession {
     pub(crate) previous: LeaderTerm,

@@ -55,7 +55,7 @@ pub enum ForkError {
 
 impl Recovery {
     /// Prepares this copy for the new cluster of the `listed` replicas, which gets the data of the copy named
-    /// `source`. Call it on every copy with the same arguments. It uses no network, and parts of it block the
+    /// `source`. Call it on every copy with the same arguments. It uses no network, and some steps block the
     /// calling thread. Fails with [`ForkError`] if the arguments do not fit the directory, or the directory
     /// cannot be written.
     pub async fn fork(self, listed: &[MemberConfig], source: &MemberName) -> Result<Forked, ForkError> {

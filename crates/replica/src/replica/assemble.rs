@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_host::Clock;
-use quorate_store::Identity as Directory;
+use quorate_store::Identity as StoredIdentity;
 use quorate_types::BootId;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ use crate::state::watch::WatchHub;
 
 /// Every task that this starts ends with `shared.background_tasks`.
 pub(super) fn assemble(
-    identity: Directory,
+    identity: StoredIdentity,
     boot: BootId,
     consensus: Consensus,
     applied_state: AppliedState,
@@ -54,13 +54,13 @@ pub(super) fn assemble(
     );
     tasks.spawn(proposer_task.run(stop()));
     let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&shared.store));
-    let (barrier, barrier_task) = ReadBarrier::new(consensus.clone(), leadership.clone());
-    tasks.spawn(barrier_task.run(stop()));
+    let (read_index, read_index_task) = ReadBarrier::new(consensus.clone(), leadership.clone());
+    tasks.spawn(read_index_task.run(stop()));
     let (forwarder, forward_tasks) = Forwarder::new(forward::Parts {
         me,
         applied_state: applied_state.clone(),
         proposer: proposer.clone(),
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         peers: Arc::clone(peers),
         store: Arc::clone(&shared.store),
         members: members.clone(),
@@ -85,12 +85,12 @@ pub(super) fn assemble(
         consensus: consensus.clone(),
         leadership: leadership.clone(),
         proposer: proposer.clone(),
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         etcd_membership: shared.config.etcd_membership,
     };
-    let (member_manager, managing) = members_task.start(stop());
-    tasks.spawn(managing);
+    let (member_manager, manager_task) = members_task.start(stop());
+    tasks.spawn(manager_task);
     let publisher = Publisher {
         configured: shared.formation.own().clone(),
         etcd_membership: shared.config.etcd_membership,
@@ -110,7 +110,7 @@ pub(super) fn assemble(
     };
     let lessor = Arc::new(Lessor::new(shared.config.orphan_grace, shared.metrics.orphans()));
     let kv_leases = KvLeaseService {
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         leases: Arc::clone(&lessor),
     };
@@ -125,13 +125,13 @@ pub(super) fn assemble(
     tasks.spawn(leases_task.run(stop()));
     let sessions = Sessions {
         proposer: proposer.clone(),
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         leases: Arc::clone(&lessor),
         grace: shared.config.session_grace,
     };
     let timestamps = Timestamps {
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         oracle: Arc::new(TimestampOracle::new(Arc::clone(clock))),
         leadership: leadership.clone(),
     };
@@ -141,7 +141,7 @@ pub(super) fn assemble(
         cluster: identity.cluster,
         started: Instant::now(),
         proposer: proposer.clone(),
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         holder_changes: watch::Sender::default(),
     };
@@ -154,7 +154,7 @@ pub(super) fn assemble(
         watch_hub: hub.clone(),
         peer_table: Arc::clone(&shared.peer_table),
         members,
-        barrier: barrier.clone(),
+        barrier: read_index.clone(),
         peers: Arc::clone(peers),
         succession: consensus.succession.clone(),
         planning_metrics: shared.metrics.planning(),
@@ -182,7 +182,7 @@ pub(super) fn assemble(
         hub,
         consensus,
         proposer,
-        barrier,
+        barrier: read_index,
         two_node,
         forwarder,
         sessions,

@@ -19,7 +19,7 @@ impl Replica {
     }
 
     /// Returns whether this replica knows, without asking a leader, that its state lacks committed entries:
-    /// it has not applied the entry that made it a member, or all that a leader reported as committed.
+    /// it has not applied the entry that made it a member, or an entry that a leader reported as committed.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         let Ok(group) = self.group() else {

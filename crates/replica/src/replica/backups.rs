@@ -17,10 +17,10 @@ impl Replica {
         self.take_backup(true, deadline).await
     }
 
-    async fn take_backup(&self, anywhere: bool, deadline: Instant) -> Result<Backup, Unavailable> {
+    async fn take_backup(&self, allow_follower: bool, deadline: Instant) -> Result<Backup, Unavailable> {
         let inner = self.inner();
         loop {
-            let image = match anywhere {
+            let image = match allow_follower {
                 true => self.read_anywhere(deadline).await?,
                 false => self.read(deadline).await?,
             };
@@ -31,6 +31,7 @@ impl Replica {
                 &inner.config.version,
                 &*inner.store,
             );
+            // `None` means that a snapshot has purged the log entry of this state view, so read a newer one.
             if let Some(backup) = backup.await? {
                 return Ok(backup);
             }

@@ -1,8 +1,8 @@
-//! The parts of a replica that exist once it is a member of a cluster.
+//! [`Group`] holds the components of a replica that exist once it is a member of a cluster.
 
 use std::sync::Arc;
 
-use quorate_store::{Identity as Directory, Store};
+use quorate_store::{Identity as StoredIdentity, Store};
 use tokio::sync::watch;
 
 use crate::base::leadership::Leadership;
@@ -26,7 +26,7 @@ use crate::state::watch::WatchHub;
 const READY_LAG_MAX: u64 = 5_000;
 
 pub(crate) struct Group {
-    pub(crate) identity: Directory,
+    pub(crate) identity: StoredIdentity,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) applied_state: AppliedState,
@@ -47,7 +47,6 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Whether this replica has applied nearly all entries that the leader has committed.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.consensus.lag() <= READY_LAG_MAX
     }

@@ -1,4 +1,4 @@
-//! [`Replica`]: starting, the public methods, and stopping.
+//! Defines [`Replica`], the public handle that starts, uses and stops a replica.
 //!
 //! [`Replica::start`] returns as soon as the replica responds to its peers. It forms or joins a cluster in
 //! the background, and requests fail as unavailable until then. A fault stops the replica; its owner learns
@@ -119,7 +119,6 @@ impl Replica {
         });
         host.network = inner.peer_table.locations.network(host.network);
         let (identity, identities) = watch::channel(None);
-        // `on_early_dial` records peers that connect before this replica has a cluster.
         let liveness = listener::serve(
             listeners.liveness,
             identities,
@@ -252,12 +251,12 @@ impl Replica {
     /// the quota is reached, except commands that free memory.
     #[must_use]
     pub fn kv_space(&self) -> KvSpace {
-        let unformed = KvSpace {
+        let empty_space = KvSpace {
             taken_bytes: 0,
             quota_bytes: self.inner.config.kv_quota_bytes,
         };
         self.group()
-            .map_or(unformed, |group| group.applied_state.kv_space())
+            .map_or(empty_space, |group| group.applied_state.kv_space())
     }
 
     /// Renews an etcd lease from any replica. Returns `None` if the lease does not exist. If there is no
@@ -300,7 +299,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Counts leases whose early expiry was skipped because many connections broke at once.
+    /// Adds to the metric of leases whose early expiry was skipped because many connections broke at once.
     pub fn count_spared_leases(&self, leases: usize) {
         self.inner.metrics.orphans().spared(leases);
     }
@@ -341,9 +340,9 @@ impl Replica {
         Ok(self.group()?.applied_state.image())
     }
 
-    /// Returns the current time as the planner sees it: the later of the wall clock and the log time of
-    /// `image`. Log time alone does not advance while nothing is written. Fails with [`Unavailable`] if this
-    /// replica is not part of a cluster.
+    /// Returns the current time as the planner (which assigns work to workers) sees it: the later of the wall
+    /// clock and the log time (the latest entry timestamp) of `image`. Log time alone does not advance while
+    /// nothing is written. Fails with [`Unavailable`] if this replica is not part of a cluster.
     pub fn planning_time(&self, image: &Image) -> Result<LogTime, Unavailable> {
         let now_ms = self.group()?.proposer.now_ms();
         Ok(LogTime(now_ms.max(image.log_time().0)))

@@ -1,4 +1,4 @@
-//! Carries the console's reports between replicas. Their content belongs to `quorate-server`.
+//! Exchanges the web console's status reports between replicas. `quorate-server` defines their content.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use super::handle::Replica;
-use super::peer_server::report::REPORT_WITHIN;
+use super::peer_server::report::REPORT_TIMEOUT;
 use crate::base::leadership::LeaderChange;
 use crate::consensus::transport::wire;
 
-/// Longer than [`REPORT_WITHIN`], so that a busy peer can be told from a dead one.
-const RESPONSE_TIMEOUT: Duration = REPORT_WITHIN.saturating_mul(2);
+/// Longer than [`REPORT_TIMEOUT`], so that a busy peer can be told from a dead one.
+const RESPONSE_TIMEOUT: Duration = REPORT_TIMEOUT.saturating_mul(2);
 
 /// Why a peer sent no report.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -32,14 +32,13 @@ pub(crate) struct Shared {
     pub(crate) members: watch::Sender<Vec<Member>>,
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
     pub(crate) reporter: Reporter,
-    /// Shown in the status while authentication is on.
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
     pub(crate) kv_watch_counter: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// True once the replica is about to stop, and so is no longer ready.
     pub(crate) stopping: watch::Sender<bool>,
     /// All tasks except the liveness listener.
     pub(crate) background_tasks: TaskGroup,
-    /// The liveness listener, which outlives everything.
+    /// The liveness listener, which stops last because peers interpret its closed port as a crash.
     pub(crate) liveness: TaskGroup,
     pub(crate) stopped: Mutex<bool>,
 }

@@ -22,7 +22,6 @@ use crate::consensus::liveness::Identity;
 use crate::consensus::membership::copy_check::CopyCheck;
 use crate::state::applied::AppliedState;
 
-/// The background task that makes a replica a member.
 pub(crate) struct Start {
     pub(crate) inner: Arc<Shared>,
     pub(crate) host: NetworkAndClock,
@@ -82,12 +81,12 @@ impl Start {
             network: &self.host.network,
             timing: self.inner.timing,
         };
-        gate.pass().await?;
+        gate.block_if_copy().await?;
         self.identity.send_replace(Some(identity));
-        self.join(placement, identity, check).await
+        self.start_layers(placement, identity, check).await
     }
 
-    async fn join(
+    async fn start_layers(
         self,
         placement: Placement,
         identity: Identity,
@@ -132,7 +131,7 @@ impl Start {
             inner,
             clock,
         );
-        inner.formation.settle(Arc::new(group));
+        inner.formation.set_group(Arc::new(group));
         // One initial member campaigns at once, unless another already has. The others wait for their
         // election timeout.
         let goes_first = placement

@@ -65,7 +65,7 @@ pub struct Status {
     pub feature_level: u32,
     /// The digest of its state at index `applied`.
     pub digest: u128,
-    /// The digest without the log index and log time.
+    /// The digest of the data alone, without the applied index and the last entry's timestamp.
     pub content_digest: u128,
     /// The number of collections in all databases.
     pub collections: u64,
@@ -108,11 +108,11 @@ pub struct PeerStatus {
 
 /// The metrics count at most this many unassigned items of each kind.
 const UNASSIGNED_COUNTED_MAX: usize = 100_000;
-/// A replica that has not heard the leader for this many election timeouts is cut off. An ordinary election,
-/// which takes a little over two, must not count as that.
+/// A replica that has not heard the leader for this many election timeouts is cut off. The value is well
+/// above an ordinary election, which takes a little over two timeouts.
 const SILENCE_TIMEOUTS: u32 = 4;
 /// A warning is shown if the timeouts would have to grow by more than this factor for a measured latency.
-const STRETCH_WARNING: u32 = 1;
+const TIMEOUT_FACTOR_MAX: u32 = 1;
 /// A learner that has run for this long was probably forgotten.
 const LEARNER_WARNING_AFTER: Duration = Duration::from_secs(5 * 60);
 
@@ -341,7 +341,7 @@ fn fill_from_group(status: &mut Status, group: &Group, peer_table: &PeerTable) {
     // by both. Raft's metrics lag behind.
     let image = group.applied_state.image();
     status.applied = image.position();
-    // What is applied is committed and in the log, though the metrics may not say so yet.
+    // An applied entry is committed and in the log, even if Raft's metrics do not show that yet.
     status.committed = log.committed.max(status.applied);
     status.last_log = log.last.max(status.applied);
     let counts = image.counts();
@@ -370,7 +370,6 @@ fn fill_from_group(status: &mut Status, group: &Group, peer_table: &PeerTable) {
         .collect();
 }
 
-/// Adds warnings about slow networks, slow disks and unreachable peers.
 fn add_warnings(status: &mut Status) {
     let slowest = status
         .peers
@@ -378,7 +377,7 @@ fn add_warnings(status: &mut Status) {
         .filter_map(|peer| peer.round_trip)
         .max()
         .unwrap_or_default();
-    if status.timing.stretch(slowest) > STRETCH_WARNING {
+    if status.timing.stretch(slowest) > TIMEOUT_FACTOR_MAX {
         status.warnings.push(format!(
             "a round trip takes {:.1} ms, which is too slow for the election timeout of {} ms; use a \
              profile with longer timeouts than {}",
@@ -387,7 +386,7 @@ fn add_warnings(status: &mut Status) {
             status.profile
         ));
     }
-    if status.timing.stretch(status.flush_p99) > STRETCH_WARNING {
+    if status.timing.stretch(status.flush_p99) > TIMEOUT_FACTOR_MAX {
         status.warnings.push(format!(
             "a log flush takes {:.1} ms (99th percentile), which delays writes and failovers; use a faster \
              disk",

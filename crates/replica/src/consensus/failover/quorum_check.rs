@@ -1,8 +1,8 @@
 //! Lets a leader notice that no majority acknowledges it.
 //!
-//! After one lease period openraft pauses its heartbeats so that the others can elect, and replication pauses
-//! too. After two the leader is *isolated*: it stops reporting itself as the leader, and waiting requests
-//! fail so that clients try elsewhere.
+//! After one lease period openraft pauses its heartbeats so that the other voters can elect a new leader, and
+//! replication pauses too. After two lease periods the leader is *isolated*: it stops reporting itself as the
+//! leader, and waiting requests fail so that clients try elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,11 +32,11 @@ impl QuorumCheck {
         let mut ticks = interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let silence = self.silence(&mut leading_since);
-            let paused = silence > self.timing.election_max && !self.is_transferring();
+            let time_since_quorum_ack = self.time_since_quorum_ack(&mut leading_since);
+            let paused = time_since_quorum_ack > self.timing.election_max && !self.is_transferring();
             self.replication_paused
                 .send_if_modified(|old| std::mem::replace(old, paused) != paused);
-            let isolated = silence > self.timing.election_max * 2;
+            let isolated = time_since_quorum_ack > self.timing.election_max * 2;
             self.isolated.send_if_modified(|old| {
                 if isolated && !*old {
                     tracing::warn!(
@@ -49,7 +49,7 @@ impl QuorumCheck {
     }
 
     /// How long ago a majority last acknowledged this leader. Zero on a follower and on the only voter.
-    fn silence(&self, leading_since: &mut Option<Instant>) -> Duration {
+    fn time_since_quorum_ack(&self, leading_since: &mut Option<Instant>) -> Duration {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {

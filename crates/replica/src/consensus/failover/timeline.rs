@@ -1,6 +1,6 @@
 //! Records when each step of a failover first happened.
 //!
-//! Times are on the host's monotonic clock, so that `quorate bench failover` can combine those of several
+//! Times are on the host's monotonic clock, so that `quorate bench failover` can combine the times of several
 //! processes.
 
 use std::sync::{Arc, Mutex, PoisonError};

@@ -23,7 +23,7 @@ use crate::consensus::term::LeaderTerm;
 /// A target has this long to take over before the transfer is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(60);
 /// A requested target gets this many attempts before others are tried, because it may have just started.
-const NAMED_ATTEMPTS: usize = 3;
+const NAMED_TARGET_ATTEMPTS: usize = 3;
 /// A follower that lags by more than this is chosen only if no other is closer.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// The limit on waiting requests. Further ones are rejected as busy.
@@ -60,7 +60,6 @@ struct Request {
     done: oneshot::Sender<Result<Leadership, TransferError>>,
 }
 
-/// The handle for requesting leadership transfers. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Transfers(mpsc::Sender<Request>);
 
@@ -141,7 +140,7 @@ impl TransferTask {
         let leader_term = leader_term_of(&vote)
             .filter(|leader_term| leader_term.leader == self.me)
             .ok_or(TransferError::NotLeader)?;
-        let first = match to {
+        let first_target = match to {
             // The target already leads. Most likely the caller lost the response and is retrying.
             Some(to) if to == self.me => {
                 let known = self.leadership.wait_for(|leadership| leadership.leader.is_some());
@@ -155,11 +154,11 @@ impl TransferTask {
             None => *self.candidates().first().ok_or(TransferError::NoOtherVoter)?,
         };
         tracing::info!(
-            to = %name_of(&self.raft, first),
-            to_node = first.0,
+            to = %name_of(&self.raft, first_target),
+            to_node = first_target.0,
             "transferring leadership"
         );
-        let mut target = first;
+        let mut target = first_target;
         let mut attempts = 0;
         loop {
             if let Some(new) = self.attempt(leader_term, target).await? {
@@ -167,7 +166,7 @@ impl TransferTask {
             }
             attempts += 1;
             let candidates = self.candidates();
-            if let Some(named) = to.filter(|to| attempts < NAMED_ATTEMPTS && candidates.contains(to)) {
+            if let Some(named) = to.filter(|to| attempts < NAMED_TARGET_ATTEMPTS && candidates.contains(to)) {
                 target = named;
             } else if !candidates.is_empty() {
                 target = candidates[attempts % candidates.len()];

@@ -8,8 +8,9 @@
 //! - it has received that leader's transfer to this candidate, or
 //! - it is that leader and started the transfer.
 //!
-//! For one lease period after a restart, it grants no vote unless one of these holds. A restart forgets the
-//! promise not to vote, because openraft restores a vote with an expired lease.
+//! For one lease period after a restart, it grants no vote unless one of these holds. A restarted voter
+//! forgets that it promised its leader not to vote during the lease, because openraft restores a vote with an
+//! expired lease.
 
 use std::time::Duration;
 
@@ -33,8 +34,9 @@ pub(crate) struct VoterState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoteDecision {
     /// Hand the request to Raft, which ignores the leader's lease if `bypass_lease` is set.
-    Pass { bypass_lease: bool },
-    /// Reject the request without involving Raft.
+    Pass {
+        bypass_lease: bool,
+    },
     Reject,
 }
 
@@ -72,7 +74,7 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn trusting_the_candidate_would_be_noticed() {
+        fn the_bypass_test_fails_if_the_voter_trusts_the_candidate() {
             use quorate_types::sabotage::{Bug, with};
             let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, bypass_needs_own_evidence));
             assert!(result.is_err());
@@ -81,15 +83,15 @@ mod tests {
 
     #[test]
     fn bypass_needs_own_evidence() {
-        let idle = VoterState {
+        let follower = VoterState {
             follows: Some(LEADER_TERM),
             leader_has_failed: false,
             transfer: None,
             no_votes_for: Duration::ZERO,
         };
-        let booted = VoterState {
+        let rebooted = VoterState {
             no_votes_for: Duration::from_millis(1),
-            ..idle
+            ..follower
         };
         let dead = |base: VoterState| VoterState {
             leader_has_failed: true,
@@ -101,43 +103,43 @@ mod tests {
         };
         let pass = |bypass_lease| VoteDecision::Pass { bypass_lease };
         let cases: &[(&str, VoterState, bool, VoteDecision)] = &[
-            ("an ordinary request", idle, false, pass(false)),
-            ("the candidate's claim alone", idle, true, pass(false)),
-            ("our own evidence", dead(idle), true, pass(true)),
+            ("an ordinary request", follower, false, pass(false)),
+            ("bypass without evidence", follower, true, pass(false)),
+            ("the leader failed", dead(follower), true, pass(true)),
             (
-                "our own evidence does not force the flag",
-                dead(idle),
+                "the leader failed, but no bypass is requested",
+                dead(follower),
                 false,
                 pass(false),
             ),
-            ("transfer to the candidate", transfer(idle, 2), true, pass(true)),
-            ("transfer to another node", transfer(idle, 3), true, pass(false)),
             (
-                "we follow no leader",
-                VoterState {
-                    follows: None,
-                    ..idle
-                },
-                true,
-                pass(false),
-            ),
-            ("after boot", booted, false, VoteDecision::Reject),
-            (
-                "after boot, the candidate's claim",
-                booted,
-                true,
-                VoteDecision::Reject,
-            ),
-            ("after boot, our own evidence", dead(booted), true, pass(true)),
-            (
-                "after boot, our leader's transfer",
-                transfer(booted, 2),
+                "transfer to the candidate",
+                transfer(follower, 2),
                 true,
                 pass(true),
             ),
             (
-                "after boot, a transfer to another",
-                transfer(booted, 3),
+                "transfer to another node",
+                transfer(follower, 3),
+                true,
+                pass(false),
+            ),
+            (
+                "we follow no leader",
+                VoterState {
+                    follows: None,
+                    ..follower
+                },
+                true,
+                pass(false),
+            ),
+            ("just restarted", rebooted, false, VoteDecision::Reject),
+            ("restart, no evidence", rebooted, true, VoteDecision::Reject),
+            ("restart, leader failed", dead(rebooted), true, pass(true)),
+            ("restart, transfer", transfer(rebooted, 2), true, pass(true)),
+            (
+                "restart, transfer to another node",
+                transfer(rebooted, 3),
                 true,
                 VoteDecision::Reject,
             ),

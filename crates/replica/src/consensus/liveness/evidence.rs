@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 
 use quorate_types::BootId;
 
-/// The state of the link to one peer, and the last of its processes that is known to be dead.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Evidence {
     link: Link,
@@ -31,17 +30,15 @@ enum Link {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LinkEvent {
-    /// A process, identified by its boot id, completed the handshake at this address.
+    /// A process, identified by its random `BootId`, completed the handshake at this address.
     Hello(BootId, SocketAddr),
     /// The established link ended: end of file, reset, or no echo.
     Disconnected,
-    /// This address refused a connection.
     Refused(SocketAddr),
     /// A dial or its handshake timed out, or the host is unreachable.
     Unanswered,
 }
 
-/// What an event changed about a peer's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     /// This process has certainly ended.
@@ -90,7 +87,6 @@ impl Evidence {
         }
     }
 
-    /// Whether this process has certainly ended.
     pub(crate) fn is_dead(&self, boot: BootId) -> bool {
         self.dead == Some(boot)
     }
@@ -212,7 +208,7 @@ mod tests {
                 None,
             ),
             (
-                "a process that counted as dead responds: withdrawn",
+                "a process that counted as dead responds, so the evidence is withdrawn",
                 &[Hello(A, here), Disconnected, Refused(here), Hello(A, here)],
                 &[None, None, Some(Died(A)), Some(Returned(A))],
                 None,

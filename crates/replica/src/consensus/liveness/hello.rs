@@ -14,7 +14,6 @@ use super::Identity;
 pub(super) const MAGIC: [u8; 8] = *b"QUORLIVE";
 const VERSION: u32 = 1;
 pub(crate) const HELLO_BYTES: usize = 64;
-/// Length of an echo frame: a kind and a number.
 pub(crate) const FRAME_BYTES: usize = 9;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +27,6 @@ pub(crate) enum HelloError {
     Checksum,
 }
 
-/// A frame after the hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Frame {
     /// A liveness probe with a number.
@@ -83,7 +81,6 @@ pub(crate) fn encode_frame(frame: Frame) -> [u8; FRAME_BYTES] {
     bytes
 }
 
-/// Reads a frame; `None` for a kind that we do not know.
 pub(crate) fn decode_frame(bytes: &[u8; FRAME_BYTES]) -> Option<Frame> {
     let number = u64::from_be_bytes(std::array::from_fn(|i| bytes[1 + i]));
     match bytes[0] {
@@ -117,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_pinned() {
+    fn the_hello_encoding_does_not_change() {
         let hex: String = encode_hello(&identity())
             .iter()
             .map(|b| format!("{b:02x}"))
@@ -138,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn other_protocols_and_versions_are_named() {
+    fn another_protocol_or_version_gives_a_specific_error() {
         let mut http = [0; HELLO_BYTES];
         http[..16].copy_from_slice(b"GET / HTTP/1.1\r\n");
         assert_eq!(decode_hello(&http), Err(HelloError::Magic));

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use quorate_host::Network;
 use tokio::time::{Instant, timeout};
 
-/// The fastest of this many dials counts, so that a brief overload is not taken for distance.
+/// The fastest of this many dials counts, so that a brief overload is not mistaken for network latency.
 const DIALS: usize = 3;
 const DIAL_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -28,6 +28,7 @@ async fn round_trip(network: &dyn Network, address: &str) -> Option<Duration> {
         let addresses = network.resolve(address).await?;
         for resolved in addresses.first().into_iter().cycle().take(DIALS) {
             let began = Instant::now();
+            // `knock` only checks whether the port accepts a connection.
             match network.knock(*resolved).await {
                 Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => return Err(error),
                 _ => {}
@@ -53,9 +54,9 @@ mod tests {
     use super::*;
 
     /// For each port, the delay of each dial in milliseconds, and the error that it returns, if any.
-    struct Machines(Mutex<BTreeMap<u16, (Vec<u64>, Option<io::ErrorKind>)>>);
+    struct FakeNetwork(Mutex<BTreeMap<u16, (Vec<u64>, Option<io::ErrorKind>)>>);
 
-    impl Network for Machines {
+    impl Network for FakeNetwork {
         fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
             let addresses = address.parse().map(|socket| vec![socket]);
             Box::pin(async move { addresses.map_err(|_| io::ErrorKind::NotFound.into()) })
@@ -127,16 +128,16 @@ mod tests {
             ("unreachable", &[("127.0.0.1:1", &[7, 7, 7], unreachable)], 0, 7),
             ("an unknown name", &[("nobody", &[], None)], 0, 0),
         ];
-        for (name, machines, want_ms, within_ms) in cases {
+        for (name, machines, want_ms, elapsed_ms) in cases {
             let dials = machines.iter().filter_map(|(address, took_ms, error_kind)| {
                 let socket: SocketAddr = address.parse().ok()?;
                 Some((socket.port(), (took_ms.to_vec(), *error_kind)))
             });
-            let network = Machines(Mutex::new(dials.collect()));
+            let network = FakeNetwork(Mutex::new(dials.collect()));
             let began = Instant::now();
             let measured = max_round_trip(&network, machines.iter().map(|(address, ..)| *address)).await;
             assert_eq!(measured, Duration::from_millis(*want_ms), "{name}");
-            assert_eq!(began.elapsed(), Duration::from_millis(*within_ms), "{name}");
+            assert_eq!(began.elapsed(), Duration::from_millis(*elapsed_ms), "{name}");
         }
     }
 }

@@ -21,18 +21,18 @@ use super::evidence::{Change, LinkEvent};
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::peer_table::PeerTable;
 
-/// The interval between probes of a peer other than the leader, which only measure the round trip.
+/// The probe interval for peers other than the leader. Their probes only measure the round trip.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A link without an echo for this long is closed and redialled. That proves nothing about the peer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout of the first dial after a break, plus a few round trips. It doubles with each further dial.
 /// Linux silently drops a SYN that arrives while a dying process's listener is being closed, and resends it
-/// only after a second. With [`DIAL_TIMEOUT`], one crash in fifty was detected that much later.
+/// only after a second. Without this short timeout, one crash in fifty was detected only after
+/// [`DIAL_TIMEOUT`].
 const DIAL_TIMEOUT_AFTER_BREAK: Duration = Duration::from_millis(10);
 /// The round trips added to that timeout: one for the connection, one for the handshake, and a margin.
 const ROUND_TRIPS_AFTER_BREAK: u32 = 4;
-/// The bounds of the pause between two rounds of dialling.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -126,19 +126,19 @@ impl Link {
         let Ok(Ok(mut stream)) = timeout(dial_timeout, dialing).await else {
             return false;
         };
-        let Ok(Ok(theirs)) = timeout(dial_timeout, self.handshake(&mut stream)).await else {
+        let Ok(Ok(remote)) = timeout(dial_timeout, self.handshake(&mut stream)).await else {
             return false;
         };
-        if !self.is_peer(&theirs) {
+        if !self.is_peer(&remote) {
             return false;
         }
         tracing::info!(peer = %self.peer, %address, "reached the peer at an address that its host name does not resolve to");
-        self.serve(stream, theirs, address).await;
+        self.serve(stream, remote, address).await;
         true
     }
 
-    fn is_peer(&self, theirs: &Identity) -> bool {
-        theirs.cluster == self.me.cluster && theirs.node == self.peer.node
+    fn is_peer(&self, remote: &Identity) -> bool {
+        remote.cluster == self.me.cluster && remote.node == self.peer.node
     }
 
     fn refresh_addresses(&mut self) {
@@ -163,19 +163,19 @@ impl Link {
                 return false;
             }
         };
-        let theirs = match timeout(dial_timeout, self.handshake(&mut stream)).await {
-            Ok(Ok(theirs)) => theirs,
+        let remote = match timeout(dial_timeout, self.handshake(&mut stream)).await {
+            Ok(Ok(remote)) => remote,
             Ok(Err(_)) => return false,
             Err(_) => {
                 self.record(LinkEvent::Unanswered);
                 return false;
             }
         };
-        if !self.is_peer(&theirs) {
-            let other_replica = Some((theirs.cluster, theirs.node));
+        if !self.is_peer(&remote) {
+            let other_replica = Some((remote.cluster, remote.node));
             if std::mem::replace(&mut self.other_replica, other_replica) != other_replica {
                 tracing::warn!(
-                    peer = %self.peer, %address, node = theirs.node.0, cluster = %theirs.cluster,
+                    peer = %self.peer, %address, node = remote.node.0, cluster = %remote.cluster,
                     "a different replica responded at this peer's liveness address; this is expected while the peer rejoins \
                      with an empty data directory, otherwise check the addresses"
                 );
@@ -183,17 +183,17 @@ impl Link {
             return false;
         }
         self.other_replica = None;
-        self.serve(stream, theirs, address).await;
+        self.serve(stream, remote, address).await;
         true
     }
 
-    async fn serve(&self, stream: Stream, theirs: Identity, address: SocketAddr) {
+    async fn serve(&self, stream: Stream, remote: Identity, address: SocketAddr) {
         // Mark the address as verified first, because recording the hello opens the gRPC connections.
         let _verified = self.peer_table.locations.verify(&self.peer, address);
         self.peer_table
-            .feature_level(self.peer.node, theirs.feature_level_max);
-        self.record(LinkEvent::Hello(theirs.boot, address));
-        let ended = self.echo(stream).await;
+            .feature_level(self.peer.node, remote.feature_level_max);
+        self.record(LinkEvent::Hello(remote.boot, address));
+        let ended = self.probe_until_closed(stream).await;
         tracing::debug!(peer = %self.peer, %address, %ended, "liveness link ended");
         self.record(LinkEvent::Disconnected);
     }
@@ -212,24 +212,23 @@ impl Link {
 
     async fn handshake(&self, stream: &mut Stream) -> io::Result<Identity> {
         send(stream, &hello::encode_hello(&self.me)).await?;
-        let mut theirs = [0; HELLO_BYTES];
-        stream.read_exact(&mut theirs).await?;
-        hello::decode_hello(&theirs).map_err(io::Error::other)
+        let mut remote = [0; HELLO_BYTES];
+        stream.read_exact(&mut remote).await?;
+        hello::decode_hello(&remote).map_err(io::Error::other)
     }
 
-    fn probe_timer(&self, probed: Option<(NodeId, Duration)>) -> Interval {
-        let probed = probed.filter(|(node, _)| *node == self.peer.node);
-        let mut timer = interval(probed.map_or(PROBE_INTERVAL, |(_, period)| period.min(PROBE_INTERVAL)));
+    fn probe_timer(&self, fast_peer: Option<(NodeId, Duration)>) -> Interval {
+        let fast_peer = fast_peer.filter(|(node, _)| *node == self.peer.node);
+        let mut timer = interval(fast_peer.map_or(PROBE_INTERVAL, |(_, period)| period.min(PROBE_INTERVAL)));
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         timer
     }
 
-    /// Sends probes and reads echoes until the link ends.
-    async fn echo(&self, mut stream: Stream) -> io::Error {
+    async fn probe_until_closed(&self, mut stream: Stream) -> io::Error {
         let started = Instant::now();
         let mut heard = started;
-        let mut probed = self.peer_table.probed();
-        let mut probes = self.probe_timer(*probed.borrow_and_update());
+        let mut fast_peer = self.peer_table.fast_peer();
+        let mut probes = self.probe_timer(*fast_peer.borrow_and_update());
         let mut frame = [0; FRAME_BYTES];
         let mut filled = 0;
         loop {
@@ -240,7 +239,7 @@ impl Link {
                     Ok(bytes) => filled += bytes,
                     Err(error) => return error,
                 },
-                Ok(()) = probed.changed() => probes = self.probe_timer(*probed.borrow_and_update()),
+                Ok(()) = fast_peer.changed() => probes = self.probe_timer(*fast_peer.borrow_and_update()),
                 _ = probes.tick() => {
                     if heard.elapsed() > SILENCE_MAX {
                         return io::ErrorKind::TimedOut.into();

@@ -1,4 +1,4 @@
-//! Keeps one liveness link to each other member.
+//! Keeps one liveness link (a TCP connection that detects crashes) to each other member.
 //!
 //! When a link comes up, openraft's back-off for that peer is reset, and the gRPC connections to it are
 //! opened. Two followers otherwise first connect when their leader dies, and the handshake would delay the
@@ -80,7 +80,6 @@ impl Links {
         }
     }
 
-    /// Resets openraft's back-off for each peer whose link has just come up, and connects to it.
     async fn connect_new_peers(
         &self,
         members: &[Member],

@@ -1,8 +1,8 @@
-//! Accepts liveness links, and responds to their hellos and probes.
+//! Accepts liveness links (TCP connections that detect crashes), and answers their handshakes and probes.
 //!
 //! An unidentified connection costs at most 64 bytes and two seconds. Peers of another cluster, and
-//! connections beyond [`CONNECTIONS_MAX`], are rejected. Peers take a closed port for a crash, so the replica
-//! opens this listener first and closes it last.
+//! connections beyond [`CONNECTIONS_MAX`], are rejected. Peers interpret a closed port as a crash, so the
+//! replica opens this listener first and closes it last.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,7 +21,8 @@ use super::Identity;
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::peer_table::PeerTable;
 
-/// The limit on open connections. A cluster of five needs four, and the rest is for overlapping reconnects.
+/// The limit on open connections. A cluster of five needs four, and the remainder allows for overlapping
+/// reconnects.
 const CONNECTIONS_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection without a probe for this long is closed, because its other end has gone without closing it.

@@ -1,8 +1,8 @@
 //! Collects hints (possible IP addresses) for unconnected peers whose DNS records may be stale.
 //!
 //! Two pods that were replaced one after the other cannot dial each other, so neither learns from a
-//! connection where the other is. They ask the peers that they do reach. A pod that reaches none tries all
-//! addresses of the headless Service.
+//! connection where the other is. Each asks its connected peers for the other's address. A pod without a
+//! connected peer tries all addresses of the headless Service.
 
 use std::sync::Arc;
 use std::time::Duration;

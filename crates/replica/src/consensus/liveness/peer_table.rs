@@ -17,13 +17,11 @@ use super::evidence::{Change, Evidence, LinkEvent};
 use crate::consensus::transport::locations::Locations;
 use crate::consensus::transport::stored_indexes::StoredIndexes;
 
-/// Round trips that are kept for one peer: enough for a median that follows the network within a minute.
+/// The number of round-trip samples kept per peer. Their median adapts to a change within a minute.
 const ROUND_TRIPS: usize = 64;
 /// A process counts as live until its last echoed probe is this old, which is two probe intervals.
 pub(crate) const LIVE_FOR: Duration = Duration::from_secs(1);
 
-/// What this replica knows about its peers. Shared by the links, the listener, the peer service and the
-/// failover.
 #[derive(Debug)]
 pub(crate) struct PeerTable {
     pub(crate) locations: Arc<Locations>,
@@ -31,7 +29,7 @@ pub(crate) struct PeerTable {
     state: Mutex<State>,
     version: watch::Sender<u64>,
     /// The peer that is probed more often than the others, and its interval.
-    probed: watch::Sender<Option<(NodeId, Duration)>>,
+    fast_peer: watch::Sender<Option<(NodeId, Duration)>>,
 }
 
 #[derive(Debug, Default)]
@@ -53,7 +51,6 @@ struct Peer {
 pub(crate) struct PeerView {
     /// The process that the link is connected to, if it is up.
     pub(crate) linked: Option<BootId>,
-    /// Median of the recent round trips.
     pub(crate) round_trip: Option<Duration>,
     pub(crate) feature_level_max: Option<u32>,
 }
@@ -65,12 +62,11 @@ impl PeerTable {
             stored_indexes: Arc::default(),
             state: Mutex::default(),
             version: watch::Sender::new(0),
-            probed: watch::Sender::new(None),
+            fast_peer: watch::Sender::new(None),
         })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // The maps stay whole at every step, so a panic elsewhere leaves nothing half done.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -95,7 +91,6 @@ impl PeerTable {
         change
     }
 
-    /// Where our link to `peer` should dial first; see [`Evidence::dial_first`].
     pub(crate) fn dial_first(&self, peer: NodeId) -> Option<std::net::SocketAddr> {
         self.state().peers.get(&peer)?.evidence.dial_first()
     }
@@ -129,12 +124,11 @@ impl PeerTable {
 
     /// Makes the link to this peer, and no other, send its probes at this interval.
     pub(crate) fn probe_often(&self, peer: Option<(NodeId, Duration)>) {
-        self.probed.send_replace(peer);
+        self.fast_peer.send_replace(peer);
     }
 
-    /// Subscribes to the value set by [`Self::probe_often`].
-    pub(crate) fn probed(&self) -> watch::Receiver<Option<(NodeId, Duration)>> {
-        self.probed.subscribe()
+    pub(crate) fn fast_peer(&self) -> watch::Receiver<Option<(NodeId, Duration)>> {
+        self.fast_peer.subscribe()
     }
 
     pub(crate) fn feature_level(&self, peer: NodeId, level_max: u32) {
@@ -248,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_round_trip_follows_the_latest() {
+    fn the_median_round_trip_uses_only_the_latest_samples() {
         let peer_table = PeerTable::new();
         assert_eq!(peer_table.peer(NodeId(1)).round_trip, None);
         for ms in 1..=200 {

@@ -1,6 +1,7 @@
-//! Serves liveness links and the peer protocol on one port. The first bytes of a connection show which it is.
+//! Serves liveness links (crash detection) and peer gRPC on one port, told apart by their first bytes.
 //!
-//! The liveness listener owns the socket, so the port still closes last.
+//! The liveness listener owns the socket, so the port closes last at shutdown: peers interpret a closed port
+//! as a crash.
 
 use std::io;
 use std::time::Duration;
@@ -126,7 +127,7 @@ mod tests {
         assert_eq!(content(liveness.accept().await).await, "QUORLIVE hello");
         let accepted = tokio::select! {
             accepted = peer.accept() => accepted,
-            _ = liveness.accept() => panic!("there is one liveness link"),
+            _ = liveness.accept() => panic!("unexpected second liveness connection"),
         };
         assert_eq!(content(accepted).await, "PRI * HTTP/2.0");
 

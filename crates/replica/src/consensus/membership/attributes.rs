@@ -9,39 +9,41 @@ use super::MemberError;
 use super::plan::View;
 use crate::base::config::MemberConfig;
 
-/// Returns the membership record `stored`, updated from the replica's configuration.
-pub(crate) fn wanted(stored: &Member, configured: &MemberConfig, etcd_membership: bool) -> Member {
-    let mut wanted = stored.clone();
-    wanted.name.clone_from(&configured.name);
+/// Returns the membership record `stored`, updated from the replica's configuration. The client address is
+/// updated only with `etcd_membership`, as in etcd. The liveness address changes only when the configuration
+/// starts or stops sharing the peer port.
+pub(crate) fn desired(stored: &Member, configured: &MemberConfig, etcd_membership: bool) -> Member {
+    let mut desired = stored.clone();
+    desired.name.clone_from(&configured.name);
     if etcd_membership {
-        wanted.client_address.clone_from(&configured.client_address);
+        desired.client_address.clone_from(&configured.client_address);
     }
     if configured.liveness_address == configured.peer_address {
-        wanted.liveness_address.clone_from(&stored.peer_address);
+        desired.liveness_address.clone_from(&stored.peer_address);
     } else if stored.liveness_address == stored.peer_address
         && let Some((host, _)) = stored.peer_address.rsplit_once(':')
         && let Some((_, port)) = configured.liveness_address.rsplit_once(':')
     {
-        wanted.liveness_address = format!("{host}:{port}");
+        desired.liveness_address = format!("{host}:{port}");
     }
-    wanted
+    desired
 }
 
-pub(crate) fn needs_write(view: &View, wanted: &Member) -> Result<bool, MemberError> {
-    let stored = view.members.get(&wanted.node);
-    let stored = stored.ok_or(MemberError::NotMember(wanted.node))?;
+pub(crate) fn needs_write(view: &View, desired: &Member) -> Result<bool, MemberError> {
+    let stored = view.members.get(&desired.node);
+    let stored = stored.ok_or(MemberError::NotMember(desired.node))?;
     // The request was built from an older membership.
-    if stored.peer_address != wanted.peer_address || stored.incarnation != wanted.incarnation {
+    if stored.peer_address != desired.peer_address || stored.incarnation != desired.incarnation {
         return Err(MemberError::Busy);
     }
     // Reject a duplicate name: the leader would mistake a learner for the same-named voter's replacement.
-    if stored.name != wanted.name && view.members.values().any(|other| other.name == wanted.name) {
+    if stored.name != desired.name && view.members.values().any(|other| other.name == desired.name) {
         return Err(MemberError::Address(format!(
             "another member is named {}",
-            wanted.name
+            desired.name
         )));
     }
-    Ok(stored != wanted)
+    Ok(stored != desired)
 }
 
 #[cfg(test)]
@@ -79,14 +81,14 @@ mod tests {
                 client_address: configured.client_address,
             };
             assert_eq!(
-                wanted(&member(1, stored), &configured, etcd_membership),
+                desired(&member(1, stored), &configured, etcd_membership),
                 member(1, want)
             );
         }
     }
 
     #[test]
-    fn the_leader_writes_only_a_current_request_with_a_free_name() {
+    fn an_update_needs_an_unchanged_peer_address_and_an_unused_name() {
         let members = [member(1, "a a:1 a:1 a:2"), member(2, "b b:1 b:1 b:2")];
         let view = View {
             members: members.map(|member| (member.node, member)).into(),

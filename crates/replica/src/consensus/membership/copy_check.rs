@@ -2,8 +2,8 @@
 //! back.
 //!
 //! Either would break Raft, because the replica could vote twice or without entries that it has acknowledged.
-//! Only its peers can know. A replica asks them before it starts Raft, and then once a second, in case it
-//! could not reach them.
+//! Only its peers can detect this. A replica asks them before it starts Raft, and then once a second, in case
+//! they were unreachable at startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// margin allows for clock drift.
 const PREDECESSOR_GONE_AFTER: Duration = LIVE_FOR.saturating_mul(2);
 
-/// Why a replica must not take part in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Copied {
     #[error(
@@ -62,7 +61,6 @@ pub(crate) enum Finding {
     Copy(Copied),
 }
 
-/// Compares this process and its log with what the peers know.
 #[derive(Clone)]
 pub(crate) struct CopyCheck {
     pub(crate) me: Identity,
@@ -151,7 +149,7 @@ impl CopyCheckTask {
     }
 
     /// Records the stored indexes whenever a liveness link changes. A link breaks when its member stops, so
-    /// that member's index is current before the leader calls it after its restart.
+    /// the leader has that member's final index by the time the member restarts.
     async fn record_on_link_changes(&self) {
         let mut links = self.check.peer_table.subscribe();
         while links.changed().await.is_ok() {

@@ -1,6 +1,7 @@
 //! Converts membership changes to and from the peer protocol.
 //!
-//! A leader that is stopping is reported as not the leader, because the caller is not stopping.
+//! A leader that is stopping is reported as not the leader, because `Stopped` would tell the forwarding
+//! replica that it is stopping itself.
 
 use std::collections::BTreeSet;
 
@@ -95,6 +96,7 @@ fn to_rejection(error: MemberError) -> wire::MembersRefused {
             node: node.0,
         }),
         MemberError::Behind { node, why } => Why::Behind(wire::Behind { node: node.0, why }),
+        // `Even`: the change would leave an even number of voters.
         MemberError::Even { voters } => Why::Even(voters as u64),
         MemberError::QuorumAtRisk {
             whose,

@@ -56,7 +56,6 @@ impl Applicant {
         self.member.incarnation
     }
 
-    /// The member that the applicant becomes under id `node`.
     pub(crate) fn member(&self, node: NodeId) -> Member {
         Member {
             node,

@@ -1,5 +1,5 @@
-//! Decisions about members that were added before they started: who may join, and what the leader does once
-//! they have.
+//! Handles pending members (added with `member add`, but not started yet): decides which replicas may join,
+//! and when the leader promotes them.
 
 use std::collections::BTreeSet;
 
@@ -22,16 +22,16 @@ pub(crate) fn authorize(
     let joiner = applicant.member(NodeId(0));
     let reserved = pending
         .iter()
-        .find(|pending| pending.new.matches(&joiner) && started(view, pending).is_none());
+        .find(|pending| pending.new.matches(&joiner) && joined_node(view, pending).is_none());
     let is_same = |member: &Member| {
         member.name == joiner.name
             && member.peer_address == joiner.peer_address
             && member.client_address == joiner.client_address
             && member.liveness_address == joiner.liveness_address
     };
-    let is_replaced =
+    let has_same_peer =
         |member: &Member| member.name == joiner.name && member.peer_address == joiner.peer_address;
-    if applicant.must_be_added && reserved.is_none() && !view.members.values().any(is_replaced) {
+    if applicant.must_be_added && reserved.is_none() && !view.members.values().any(has_same_peer) {
         return Err(JoinError::Unexpected);
     }
     if auth_is_on && reserved.is_none() && !view.members.values().any(is_same) {
@@ -46,7 +46,6 @@ pub(crate) fn authorize(
 /// The leader's next step for a pending member that has started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// The member has caught up, so promote it.
     Promote(MemberChange),
     /// The member has the role that it was added for, so delete its pending record.
     Complete(NodeId),
@@ -54,7 +53,7 @@ pub(crate) enum Progress {
 
 pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progress> {
     pending.iter().find_map(|pending| {
-        let node = started(view, pending)?;
+        let node = joined_node(view, pending)?;
         if !pending.new.promote || view.voters.contains(&node) {
             return Some(Progress::Complete(pending.node));
         }
@@ -73,7 +72,8 @@ pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progres
 /// join under the same node id.
 pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let leaves = |pending: &&PendingMember| {
-        leaving.contains(&pending.node) || started(view, pending).is_some_and(|node| leaving.contains(&node))
+        leaving.contains(&pending.node)
+            || joined_node(view, pending).is_some_and(|node| leaving.contains(&node))
     };
     pending
         .iter()
@@ -82,8 +82,7 @@ pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeS
         .collect()
 }
 
-/// The member that `pending` has become.
-fn started(view: &View, pending: &PendingMember) -> Option<NodeId> {
+fn joined_node(view: &View, pending: &PendingMember) -> Option<NodeId> {
     let mut newest_first = view.members.values().rev();
     newest_first
         .find(|member| pending.started_as(member))
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_member_leaves_no_reservation() {
+    fn removing_a_member_deletes_its_pending_records() {
         let added = [
             pending(6, "", "old:1", true),
             pending(7, "b", "", true),

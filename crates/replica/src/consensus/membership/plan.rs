@@ -8,18 +8,16 @@ use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
 use super::{Applicant, FUTURE, MemberChange, MemberError, PRESENT};
 
-/// A learner that lags by at most this many entries has caught up. That is less than a second of work, so a
-/// change of voters does not wait for it.
+/// A learner that lags by at most this many entries has caught up. It can apply them in less than a second,
+/// so promoting it does not stall the cluster.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The leader's view of the membership and of replication.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The leader.
     pub(crate) me: NodeId,
     /// The voters. During a joint change, the new voters.
     pub(crate) voters: BTreeSet<NodeId>,
-    /// All members, voters and learners.
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// The leader's last log index.
     pub(crate) last: u64,
@@ -45,7 +43,6 @@ impl View {
         (lag > LAG_ENTRIES_MAX).then(|| format!("it is {lag} entries behind"))
     }
 
-    /// Fails if no majority of `voters` can be reached.
     fn check_majority(&self, whose: &'static str, voters: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         let reachable = voters.iter().filter(|node| self.is_reachable(**node)).count();
         let needed = voters.len() / 2 + 1;
@@ -61,14 +58,14 @@ impl View {
     }
 }
 
-/// How to handle a replica that asks to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// The applicant is a member already.
     Member(NodeId),
-    /// Add it as a learner under a new id. First remove `after`: learners of the same name whose directory is
-    /// gone.
-    Admit { after: BTreeSet<NodeId> },
+    /// Add the applicant as a learner under a new id, after removing the learners in `after`, which have its
+    /// name but an older data directory.
+    Admit {
+        after: BTreeSet<NodeId>,
+    },
 }
 
 pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, MemberError> {
@@ -101,9 +98,9 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
 /// The counter never repeats, so no id is reused, not even that of a removed member. The initial members did
 /// not get their ids from the counter, so all ids that they could have are skipped.
 pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
-    let first_members = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
+    let founders_max = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
     let known = view.members.keys().max().map_or(0, |node| node.0);
-    let taken = known.max(first_members);
+    let taken = known.max(founders_max);
     match last > taken {
         true => Ok(NodeId(last)),
         false => Err(taken - last + 1),
@@ -114,7 +111,7 @@ pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
 pub(crate) enum Step {
     /// The change has already taken effect.
     Nothing,
-    /// The leader is being removed, so `to` must take over first. If it is a learner, it is promoted before.
+    /// The leader is being removed, so `to` must take over first. If `to` is a learner, it is promoted first.
     TransferLeadership { to: NodeId },
     /// Make one joint change to `voters`, and then remove the learners.
     Change {
@@ -123,7 +120,6 @@ pub(crate) enum Step {
     },
 }
 
-/// Checks a requested change, and returns its next step.
 pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, MemberError> {
     for node in &request.promote {
         if !view.members.contains_key(node) || request.remove.contains(node) {

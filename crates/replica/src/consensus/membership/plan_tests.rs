@@ -23,7 +23,8 @@ fn nodes(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// Members named from `a`, with incarnations from 1. All followers are connected and caught up.
+/// Members named from `a`, with incarnations (data directory ids) from 1. All followers are connected and
+/// caught up.
 fn view(voters: &[u64], learners: &[u64]) -> View {
     let all: Vec<u64> = voters.iter().chain(learners).copied().collect();
     let member = |node: &u64| {
@@ -162,7 +163,7 @@ fn changes_are_planned_or_rejected() {
             request(&[4, 5], &[], false),
             "no: node 5 cannot vote yet: it is not connected",
         ),
-        ("back to three", five(), request(&[], &[4, 5], false), "1 2 3 | "),
+        ("five to three", five(), request(&[], &[4, 5], false), "1 2 3 | "),
         (
             "removing one of five voters",
             five(),
@@ -176,7 +177,7 @@ fn changes_are_planned_or_rejected() {
             "1 2 3 | 5",
         ),
         (
-            "a voter and a learner leave",
+            "an unknown id to remove is ignored",
             five(),
             request(&[], &[4, 5, 9], false),
             "1 2 3 | ",
@@ -218,7 +219,7 @@ fn changes_are_planned_or_rejected() {
             "transfer to 4",
         ),
         (
-            "the last voter",
+            "removing the last voter",
             view(&[1], &[]),
             request(&[], &[1], true),
             "no: the last voter",
@@ -236,7 +237,7 @@ fn changes_are_planned_or_rejected() {
             "no: only 1 of the 3 future voters can be reached, and a quorum needs 2",
         ),
         (
-            "no majority now",
+            "no majority of the current voters",
             disconnected(five(), &[3, 4, 5]),
             request(&[], &[4, 5], false),
             "no: only 2 of the 5 present voters can be reached, and a quorum needs 3",
@@ -282,7 +283,12 @@ fn applicants_are_admitted_unless_their_name_is_running() {
             applicant("c", 9),
             admit_after(&[]),
         ),
-        ("wiped twice", wiped_twice(), applicant("c", 9), admit_after(&[6])),
+        (
+            "c wiped twice",
+            wiped_twice(),
+            applicant("c", 9),
+            admit_after(&[6]),
+        ),
         (
             "the name of a running follower",
             three(),
@@ -308,7 +314,7 @@ fn applicants_are_admitted_unless_their_name_is_running() {
 }
 
 #[test]
-fn no_id_is_used_again() {
+fn node_ids_are_never_reused() {
     let cases = [
         (
             "the counter is above all node ids",

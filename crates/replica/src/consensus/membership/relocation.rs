@@ -1,11 +1,11 @@
 //! Changes the addresses of a member that keeps its data directory and node id.
 //!
 //! The change is written only if a majority of the voters responds at the new membership's addresses, so a
-//! mistyped address costs one replica and never the quorum. The member may start at its new address before or
-//! after the change. Another process at that address does no harm, because every request and liveness link
-//! names the cluster and the node that it is for. That excludes the split brain of openraft's "Updating Node
-//! Metadata". The client and liveness ports cannot be changed, because etcd's `MemberUpdate` does not carry
-//! them.
+//! mistyped address can disconnect one replica but never a majority. The member may start at its new address
+//! before or after the change. Another process at that address does no harm, because every request and
+//! liveness link names the cluster and the node that it is for. That prevents the split brain that openraft's
+//! guide describes under "Updating Node Metadata". The client and liveness ports cannot be changed, because
+//! etcd's `MemberUpdate` does not carry them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,6 @@ use crate::consensus::transport::identify::identify_peer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Write the member's new addresses to the membership.
     Write,
     /// The member is the leader and would be unreachable at its new address, so it must transfer leadership
     /// first.
@@ -53,12 +52,12 @@ pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>,
     // Unchanged addresses are not checked, because a learner that is about to replace this member has them
     // too.
     let pairs = addresses(&new).into_iter().zip(addresses(old));
-    let (staying, mut fresh): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
+    let (unchanged, mut changed): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
     // A port that peers and liveness links share counts once.
-    fresh.dedup();
-    let staying = staying.into_iter().map(|(address, _)| address);
-    let mut taken: BTreeSet<&String> = others.flat_map(addresses).chain(staying).collect();
-    for (address, _) in fresh {
+    changed.dedup();
+    let unchanged = unchanged.into_iter().map(|(address, _)| address);
+    let mut taken: BTreeSet<&String> = others.flat_map(addresses).chain(unchanged).collect();
+    for (address, _) in changed {
         check(address).map_err(MemberError::Address)?;
         if !taken.insert(address) {
             return Err(MemberError::Address(format!(

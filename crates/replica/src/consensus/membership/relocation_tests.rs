@@ -27,7 +27,7 @@ fn view(voters: &[u64]) -> View {
 }
 
 #[test]
-fn a_shared_port_stays_shared() {
+fn a_liveness_address_equal_to_the_peer_address_moves_with_it() {
     let mut view = view(&[1, 2, 3]);
     let node = NodeId(2);
     view.members.get_mut(&node).expect("a member").liveness_address = "r2:2380".to_owned();
@@ -40,10 +40,10 @@ fn a_shared_port_stays_shared() {
 
 #[test]
 fn new_addresses_are_derived_and_checked() {
-    // Valid as it is, but too long with a four-digit port.
+    // This peer address is valid, but the addresses derived from it have four-digit ports and are too long.
     let long = format!("{}:1", "a".repeat(258));
     let cases = [
-        ("the same address", 2, "r2:2380", "stays"),
+        ("the same address", 2, "r2:2380", "unchanged"),
         ("another host", 2, "new:2380", "new:2380 new:2382 new:2379"),
         ("another port", 2, "r2:1", "r2:1 r2:2382 r2:2379"),
         ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
@@ -74,7 +74,7 @@ fn new_addresses_are_derived_and_checked() {
             "another listener already uses new:2379",
         ),
         ("empty", 2, "", "it has no port"),
-        ("no host name", 2, "a\"b:1", "contains a character"),
+        ("invalid host name", 2, "a\"b:1", "contains a character"),
         ("too long", 2, &long, "longer than 260 bytes"),
     ];
     for (case, node, peer_address, want) in cases {
@@ -83,7 +83,7 @@ fn new_addresses_are_derived_and_checked() {
             peer_address: peer_address.to_owned(),
         };
         let got = match moved(&view(&[1, 2, 3]), &request) {
-            Ok(None) => "stays".to_owned(),
+            Ok(None) => "unchanged".to_owned(),
             Ok(Some(member)) => addresses(&member).map(String::as_str).join(" "),
             Err(error) => error.to_string(),
         };

@@ -24,7 +24,7 @@ use crate::consensus::transport::identify::{PeerIdentity, identify_peer};
 /// A replica that hears no leader for this long asks its peers, and repeats that at this interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) struct Removed {
+pub(crate) struct RemovalCheck {
     pub(crate) me: NodeId,
     pub(crate) cluster: ClusterId,
     pub(crate) raft: Raft,
@@ -34,18 +34,15 @@ pub(crate) struct Removed {
     pub(crate) faults: Faults,
 }
 
-impl Removed {
-    /// Asks the peers whenever no leader is heard, until `stop` or until this replica knows that it was
-    /// removed.
+impl RemovalCheck {
     pub(crate) async fn run(self, stop: CancellationToken) {
         tokio::select! {
-            () = self.watch() => self.faults.raise(Fault::Removed { node: self.me }),
+            () = self.wait_for_removal() => self.faults.raise(Fault::Removed { node: self.me }),
             () = stop.cancelled() => {}
         }
     }
 
-    /// Returns once the removal is proven.
-    async fn watch(&self) {
+    async fn wait_for_removal(&self) {
         loop {
             sleep(CHECK_INTERVAL).await;
             // Do not rely on Raft's current leader: a replica that cannot win an election keeps its last
@@ -112,7 +109,7 @@ fn member_since(me: NodeId, committed: &StoredMembership, newest: &StoredMembers
     let index = known.log_id().as_ref().map_or(0, openraft::LogId::index);
     let had_me = has_me(known);
     KnownMembership {
-        // The peers may have this same membership, which must then count as later.
+        // Subtract 1, so that a peer with this same membership (without `me`) confirms the removal.
         index: if had_me { index } else { index.saturating_sub(1) },
         had_me,
     }
@@ -121,7 +118,7 @@ fn member_since(me: NodeId, committed: &StoredMembership, newest: &StoredMembers
 /// Whether `response` shows that `me` was removed after the entry at `index`.
 fn proves_removal(response: &PeerIdentity, cluster: ClusterId, me: NodeId, index: u64) -> bool {
     response.cluster == Some(cluster)
-        && response.members_settled
+        && response.members_committed
         && response.members_index > index
         && response.members.iter().all(|member| member.node != me)
 }
@@ -215,7 +212,7 @@ mod tests {
             members: vec![member(1), member(2)],
             listed: Vec::new(),
             members_index: 8,
-            members_settled: true,
+            members_committed: true,
             client_address: String::new(),
             seen_clusters: Vec::new(),
             boot: None,
@@ -230,7 +227,7 @@ mod tests {
             ("a later membership without us", without_us.clone(), true),
             (
                 "not committed",
-                changed(|response| response.members_settled = false),
+                changed(|response| response.members_committed = false),
                 false,
             ),
             (

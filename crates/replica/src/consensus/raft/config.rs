@@ -1,4 +1,4 @@
-//! openraft's configuration, from a profile's timing.
+//! Builds openraft's configuration from the replica's timeouts and snapshot settings.
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 use quorate_types::ClusterId;
@@ -9,7 +9,7 @@ use crate::base::profile::Timing;
 
 /// A snapshot and a purge are requested after this many bytes of log. It equals the limit on bytes in flight,
 /// so that a follower that lacks one burst of writes needs no snapshot.
-pub(super) const PART_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
+pub(super) const LOG_CHUNK_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
 
 pub(crate) fn config(
     cluster: ClusterId,

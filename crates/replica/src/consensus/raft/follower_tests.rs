@@ -28,7 +28,7 @@ use crate::base::profile::Profile;
 type Snapshot = SnapshotOf<TypeConfig, Box<dyn SnapshotReader>>;
 
 const LEADER: NodeId = NodeId(2);
-const SETTLE: Duration = Duration::from_millis(100);
+const IDLE_WAIT: Duration = Duration::from_millis(100);
 
 /// A follower without a membership makes no calls.
 struct NoPeers;
@@ -75,7 +75,7 @@ fn store(disk: &MemoryDisk) -> Arc<dyn Store> {
     Arc::new(MemoryStore::open(disk, MemoryLatency::default()).expect("a fresh disk opens"))
 }
 
-fn at(index: u64) -> LogId {
+fn log_id(index: u64) -> LogId {
     let leader = LeaderId {
         term: 1,
         node_id: LEADER,
@@ -84,7 +84,7 @@ fn at(index: u64) -> LogId {
 }
 
 fn entries(last: u64) -> Vec<Entry> {
-    (0..=last).map(|index| Entry::new_blank(at(index))).collect()
+    (0..=last).map(|index| Entry::new_blank(log_id(index))).collect()
 }
 
 fn vote(term: u64) -> Vote {
@@ -120,15 +120,15 @@ async fn follower(disk: &MemoryDisk) -> Raft {
 fn empty_append(term: u64, previous: u64, commit: Option<u64>) -> AppendEntriesRequest<TypeConfig> {
     AppendEntriesRequest {
         vote: vote(term),
-        prev_log_id: Some(at(previous)),
+        prev_log_id: Some(log_id(previous)),
         entries: Vec::new(),
-        leader_commit: commit.map(at),
+        leader_commit: commit.map(log_id),
     }
 }
 
 async fn assert_applies(raft: &Raft, last: u64) {
-    let (mut applied, last) = (raft.watch_apply_progress(), Some(at(last)));
-    let reached = timeout(SETTLE * 10, applied.wait_until_ge(&last)).await;
+    let (mut applied, last) = (raft.watch_apply_progress(), Some(log_id(last)));
+    let reached = timeout(IDLE_WAIT * 10, applied.wait_until_ge(&last)).await;
     assert_eq!(reached.expect("applies in time").expect("Raft runs"), last);
 }
 
@@ -148,7 +148,7 @@ async fn a_snapshot_that_ends_inside_the_log_does_not_stall_applying() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn applying_does_not_overtake_a_snapshot_that_waits_for_another() {
+async fn a_snapshot_queued_behind_another_is_installed_before_applying_resumes() {
     let disk = MemoryDisk::new();
     let (raft, installs) = (follower(&disk).await, Installs::default());
     raft.append_entries(empty_append(2, 0, None))
@@ -166,11 +166,11 @@ async fn applying_does_not_overtake_a_snapshot_that_waits_for_another() {
         tasks.push(tokio::spawn(async move {
             installs.install(&raft, vote(2), snapshot).await
         }));
-        sleep(SETTLE).await;
+        sleep(IDLE_WAIT).await;
     };
     install(3).await;
     for previous in [6, 9] {
-        let _ = timeout(SETTLE, raft.append_entries(empty_append(2, previous, None))).await;
+        let _ = timeout(IDLE_WAIT, raft.append_entries(empty_append(2, previous, None))).await;
     }
     install(20).await;
     disk.stall(false);
@@ -181,10 +181,10 @@ async fn applying_does_not_overtake_a_snapshot_that_waits_for_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replication_gets_no_entries_in_place_of_purged_ones() {
+async fn a_read_that_starts_at_a_purged_index_returns_no_entries() {
     let mut log = log(store(&MemoryDisk::new()));
     log.blocking_append(entries(10)).await.expect("appends");
-    log.purge(at(4)).await.expect("purges");
+    log.purge(log_id(4)).await.expect("purges");
     for (start, want) in [(3, 0), (4, 0), (5, 6)] {
         let read = log.limited_get_log_entries(start, 11).await.expect("reads");
         assert_eq!(read.len(), want, "from {start}");

@@ -39,7 +39,6 @@ use super::workarounds::disk_waits::DiskWaits;
 /// quickly.
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 
-/// The log storage; openraft clones it for each replication stream.
 #[derive(Clone)]
 pub(crate) struct RaftLog {
     me: NodeId,
@@ -56,7 +55,7 @@ impl RaftLog {
         }
     }
 
-    /// Entries of `[from, to)`, at least one if there is one, and about `bytes_max` of payload at most.
+    /// Reads entries of `from..to`, up to about `bytes_max` of payload, but at least one if any exists.
     async fn page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self
             .store
@@ -107,7 +106,6 @@ fn from_stored_vote(vote: quorate_store::Vote) -> Vote {
     types::vote(vote.term, vote.node, vote.committed)
 }
 
-/// First and past-the-last index of a range.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(at) => *at,
@@ -122,11 +120,9 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-/// A callback and the future that it resolves.
 fn completion() -> (quorate_store::Done, impl Future<Output = io::Result<()>>) {
     let (sender, receiver) = oneshot::channel::<Result<(), StoreError>>();
     let done: quorate_store::Done = Box::new(move |result| {
-        // openraft may have been dropped meanwhile.
         let _ = sender.send(result);
     });
     let wait = async move {
@@ -243,8 +239,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().map(to_stored).collect();
-        // Block Raft while the disk is far behind. A leader must go on sending heartbeats, so its proposals
-        // wait in `Consensus::submit` instead.
+        // Block Raft until the disk's write queue has `room`. A leader must go on sending heartbeats, so its
+        // proposals wait in `Consensus::submit` instead.
         if self
             .store
             .log_state()

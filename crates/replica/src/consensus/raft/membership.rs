@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_format::envelope::OpenError;
-use quorate_format::raft::{Membership as Durable, Small};
+use quorate_format::raft::{Membership as Stored, Small as _}; // `seal` encodes, `open` decodes.
 use quorate_types::{Member, NodeId};
 
 use super::types::Membership;
@@ -24,7 +24,7 @@ pub(crate) fn encode(membership: &Membership) -> Bytes {
         node: *node,
         ..member.clone()
     });
-    Durable {
+    Stored {
         configs,
         members: members.collect(),
     }
@@ -32,7 +32,7 @@ pub(crate) fn encode(membership: &Membership) -> Bytes {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
-    let Durable { configs, members } = Durable::open(bytes)?;
+    let Stored { configs, members } = Stored::open(bytes)?;
     let nodes = members.into_iter().map(|member| (member.node, member));
     // Undo what `encode` does to a default member.
     let is_default = |member: &Member| {
@@ -56,11 +56,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
     Membership::new(configs, nodes).map_err(|error| MembershipError::Inconsistent(error.to_string()))
 }
 
-/// Whether `has` holds for a majority of every voter set.
+/// Whether the predicate `has` is true for a majority of every voter set.
 pub(crate) fn is_majority(voter_sets: &[BTreeSet<NodeId>], has: impl Fn(&NodeId) -> bool) -> bool {
-    let most =
+    let has_majority =
         |voters: &BTreeSet<NodeId>| voters.iter().filter(|voter| has(voter)).count() > voters.len() / 2;
-    !voter_sets.is_empty() && voter_sets.iter().all(most)
+    !voter_sets.is_empty() && voter_sets.iter().all(has_majority)
 }
 
 #[cfg(test)]
@@ -114,12 +114,12 @@ mod tests {
 
     #[test]
     fn a_voter_without_an_address_is_rejected() {
-        let durable = Durable {
+        let stored = Stored {
             configs: vec![[NodeId(1)].into()],
             members: Vec::new(),
         };
         assert!(matches!(
-            decode(&durable.seal()),
+            decode(&stored.seal()),
             Err(MembershipError::Inconsistent(_))
         ));
         assert!(matches!(decode(b""), Err(MembershipError::Open(_))));

@@ -47,10 +47,10 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// Workaround: openraft gives a heartbeat one interval and a vote one election timeout, and has no
-    /// setting for either. Behind a congested link or a slow disk every response takes longer than that, so
-    /// this ignores the duration and `transport::client` sets the timeouts instead. openraft's only other use
-    /// of this is to wait for its own fatal error.
+    /// Workaround: openraft times out a heartbeat after one interval and a vote after one election timeout,
+    /// and has no setting for either. Behind a congested link or a slow disk every response takes longer than
+    /// that, so this ignores the duration and `transport::client` sets the timeouts instead. openraft's only
+    /// other use of this is to wait for its own fatal error.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         _duration: Duration,
         future: F,

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_state_waits_for_a_log_of_its_size() {
+    fn a_large_state_is_snapshotted_only_after_enough_bytes_or_entries() {
         let (mib, huge) = (SMALL_BYTES, 10_000 * SMALL_BYTES);
         // Each label starts with the size of the last snapshot.
         let cases = [

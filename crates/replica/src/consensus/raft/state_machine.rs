@@ -2,7 +2,7 @@
 //!
 //! After a batch is applied, readers see it, then proposers get their results, then watchers are notified. In
 //! this order no result is visible before its effect. An entry that cannot be applied stops the replica. A
-//! snapshot is written from an immutable image while further entries are applied.
+//! snapshot is written from an `Image` (a read-only view of the state) while further entries are applied.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use quorate_types::{Index, chain};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::config::PART_BYTES;
+use super::config::LOG_CHUNK_BYTES;
 use super::membership;
 use super::snapshot_policy::SinceSnapshot;
 use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -33,7 +33,6 @@ const COPY_BYTES: usize = 1024 * 1024;
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Box<dyn SnapshotReader>>;
 
-/// Our state machine as openraft sees it. Owned by openraft's state machine task.
 pub(crate) struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -45,9 +44,9 @@ pub(crate) struct StateMachine {
     succession: watch::Sender<Option<Succession>>,
     faults: Faults,
     since_snapshot: SinceSnapshot,
-    /// Bytes of commands since the last [`PART_BYTES`] boundary, at which the log is snapshotted and purged.
-    part_bytes: usize,
-    part_end: watch::Sender<Index>,
+    /// Bytes of commands in the current log chunk. Each full chunk triggers a snapshot and a purge.
+    chunk_bytes: usize,
+    chunk_end: watch::Sender<Index>,
 }
 
 impl StateMachine {
@@ -69,17 +68,16 @@ impl StateMachine {
             succession: watch::Sender::default(),
             faults,
             since_snapshot: SinceSnapshot::default(),
-            part_bytes: 0,
-            part_end: watch::Sender::default(),
+            chunk_bytes: 0,
+            chunk_end: watch::Sender::default(),
         }
     }
 
-    /// Subscribes to the index of each entry that completes another [`PART_BYTES`] of log.
-    pub(crate) fn parts(&self) -> watch::Receiver<Index> {
-        self.part_end.subscribe()
+    /// Subscribes to the index of each entry that completes another [`LOG_CHUNK_BYTES`] of log.
+    pub(crate) fn chunk_ends(&self) -> watch::Receiver<Index> {
+        self.chunk_end.subscribe()
     }
 
-    /// Subscribes to the newest leader change in the applied log.
     pub(crate) fn succession(&self) -> watch::Receiver<Option<Succession>> {
         self.succession.subscribe()
     }
@@ -98,10 +96,10 @@ impl StateMachine {
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => {
                 self.since_snapshot.bytes += command.0.len() as u64;
-                self.part_bytes += command.0.len();
-                if self.part_bytes >= PART_BYTES {
-                    self.part_bytes = 0;
-                    self.part_end.send_replace(index);
+                self.chunk_bytes += command.0.len();
+                if self.chunk_bytes >= LOG_CHUNK_BYTES {
+                    self.chunk_bytes = 0;
+                    self.chunk_end.send_replace(index);
                 }
                 let applied = DecodedEntry::new(index, &command.0).and_then(|entry| {
                     if entry.is_bulk() {
@@ -148,7 +146,6 @@ impl StateMachine {
         })
     }
 
-    /// Applies an entry that has no command.
     fn skip(&self, index: Index) -> Result<(), io::Error> {
         let skipped = self.applied_state.machine().skip(index);
         skipped.map_err(|cause| self.stop(Fault::Machine { index, cause }))
@@ -247,10 +244,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: Box<dyn SnapshotReader>,
     ) -> Result<(), io::Error> {
-        let kept = ensure_stored(&*self.store, snapshot)
+        let stored = ensure_stored(&*self.store, snapshot)
             .await
             .map_err(|error| self.stop(Fault::Store(error)))?;
-        self.restore(meta, kept).await.map_err(|fault| self.stop(fault))
+        self.restore(meta, stored).await.map_err(|fault| self.stop(fault))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -264,7 +261,7 @@ async fn ensure_stored(
     mut snapshot: Box<dyn SnapshotReader>,
 ) -> Result<Box<dyn SnapshotReader>, StoreError> {
     let id = snapshot.snapshot().id;
-    if store.snapshot().is_some_and(|kept| kept.id == id) {
+    if store.snapshot().is_some_and(|stored| stored.id == id) {
         return Ok(snapshot);
     }
     let mut inbox = store.receive_snapshot(id).await?;
@@ -289,7 +286,7 @@ async fn current(store: &dyn Store) -> Result<Option<Snapshot>, io::Error> {
 }
 
 pub(crate) struct Builder {
-    /// Dropped once the snapshot is written, because it keeps the old version of every page that changes.
+    /// Dropped once the snapshot is written, because it keeps old copy-on-write pages in memory.
     image: Option<Image>,
     applied: Option<LogId>,
     membership: StoredMembership,

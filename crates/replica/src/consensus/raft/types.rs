@@ -28,7 +28,7 @@ impl fmt::Display for CommandBytes {
 pub(crate) struct EntryResult {
     /// The state machine's result, or `None` for an entry without a command.
     pub(crate) outcome: Option<Outcome>,
-    /// The metadata's revision after the entry.
+    /// The revision of the coordinator metadata after the entry.
     pub(crate) revision: Revision,
     pub(crate) index: Index,
 }

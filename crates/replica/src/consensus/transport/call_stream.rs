@@ -1,4 +1,4 @@
-//! Request and response over a stream that stays open.
+//! Makes request-response calls over a gRPC stream that stays open.
 //!
 //! Frequent small calls (heartbeats, read indexes, lease renewals) then cost one frame each instead of a gRPC
 //! call with its headers. There is one request at a time, and a cancelled request drops the stream, so each
@@ -19,7 +19,6 @@ use super::peers::Peer;
 /// Copies of a request that are sent while its response is overdue; see [`CallStream::call_with_resends`].
 const COPIES_MAX: usize = 4;
 
-/// The calling end of one stream, which is opened on demand.
 pub(crate) struct CallStream<Req, Res>(Option<OpenStream<Req, Res>>);
 
 struct OpenStream<Req, Res> {
@@ -70,7 +69,6 @@ impl<Req: Clone + Send + 'static, Res> CallStream<Req, Res> {
             return Ok(response);
         }
         let (requests, unsent) = mpsc::channel(1 + COPIES_MAX);
-        // This cannot fail, because the channel is empty.
         let _ = requests.try_send(request.clone());
         let responses = call(peer.request(ReceiverStream::new(unsent))).await?;
         let mut open = OpenStream {

@@ -27,7 +27,7 @@ pub(crate) struct Caller {
 impl Caller {
     pub(crate) fn write(&self, metadata: &mut MetadataMap) {
         let mut put = |name: &'static str, value: String| {
-            // Digits only: always a valid value.
+            // The conversion cannot fail, because the values contain only digits.
             if let Ok(value) = MetadataValue::try_from(value) {
                 metadata.insert(name, value);
             }

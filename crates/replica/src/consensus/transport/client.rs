@@ -47,8 +47,8 @@ pub(crate) struct PeerNetwork {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) disk_waits: DiskWaits,
-    /// True while this replica leads without a majority. Each new attempt to replicate would renew its lease
-    /// at followers that hear it, and keep them from electing. Heartbeats find out when the majority is back.
+    /// True while this replica leads without a majority. Replication then pauses, because it would renew the
+    /// lease at the reachable followers and keep them from electing. Heartbeats detect the majority's return.
     pub(crate) replication_paused: watch::Receiver<bool>,
 }
 
@@ -89,7 +89,7 @@ impl RaftClient {
         }
     }
 
-    /// Sends a request without entries over the urgent connection.
+    /// Sends a request without entries over the connection for small, latency-critical calls.
     async fn append_empty(
         &mut self,
         peer: &Arc<Peer>,
@@ -110,7 +110,7 @@ impl RaftClient {
         let response = self
             .empty_appends
             .call_with_resends(peer, request, Some(interval), call);
-        // The response to any other request waits for the peer's disk, however slow it is.
+        // Only heartbeats time out. Other requests wait for the peer's disk, however slow it is.
         if !self.sends_heartbeats {
             return convert::from_append_result(response.await?);
         }
@@ -156,7 +156,6 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
             if !self.sends_heartbeats {
-                // The channel closes when this replica stops.
                 let _ = self.network.replication_paused.wait_for(|paused| !paused).await;
             }
             let peer = self.peer()?;
@@ -370,7 +369,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_that_a_voter_holds_are_not_sent_until_the_leader_serves() {
+    async fn a_new_leader_acknowledges_a_voters_known_entries_locally_until_its_first_apply() {
         let (applied, applied_term) = watch::channel(None);
         let mut client = client(applied_term);
         let cases = [(16, Some(16)), (90, Some(90)), (91, Some(90)), (98, None)];

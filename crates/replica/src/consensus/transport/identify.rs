@@ -22,11 +22,11 @@ pub(crate) struct PeerIdentity {
     pub(crate) boot: Option<BootId>,
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) members: Vec<Member>,
+    /// The names in the peer's configured replica list.
     pub(crate) listed: Vec<String>,
     /// The log index of `members`; 0 for the initial members.
     pub(crate) members_index: u64,
-    /// Whether `members` is committed.
-    pub(crate) members_settled: bool,
+    pub(crate) members_committed: bool,
     /// Empty if the peer runs release 0.1.0.
     pub(crate) client_address: String,
     /// The clusters whose members the peer has heard from, if it belongs to no cluster itself.
@@ -64,7 +64,6 @@ impl From<MemberRecord> for wire::MemberRecord {
     }
 }
 
-/// Asks the replica `name` at `address` who it is.
 pub(crate) async fn identify_peer(
     name: &MemberName,
     address: &str,
@@ -94,7 +93,7 @@ pub(crate) async fn identify_peer(
         members: members.map_err(|_| malformed())?,
         listed: response.listed,
         members_index: response.members_index,
-        members_settled: response.members_settled,
+        members_committed: response.members_settled,
         client_address: response.client_address,
     })
 }
@@ -105,9 +104,7 @@ pub(crate) enum Joining {
     Joined(NodeId),
     /// The leader is at this peer address; empty when the asked replica knows none.
     Leader(String),
-    /// The leader rejected the applicant for this reason.
     Refused(String),
-    /// The applicant must be added first.
     NotAdded,
 }
 

@@ -17,7 +17,7 @@ use quorate_host::{BoxFuture, Listener, Network, Stream};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, timeout};
 
-/// A hint that is not repeated expires after this. A joining replica needs the time to save its identity.
+/// A hint that is not repeated expires after this. It allows a joining replica to save its identity first.
 const HINT_TTL: Duration = Duration::from_secs(10);
 const HINTS_MAX: usize = 64;
 /// If a verified address has not accepted a connection after this, the host name is tried as well.
@@ -28,7 +28,7 @@ pub(crate) struct Locations(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Newest first, each with the time at which it was last given.
+    /// Newest first, each with the time at which it was last reported.
     hints: Vec<(NodeId, IpAddr, Instant)>,
     verified: BTreeMap<NodeId, (Member, SocketAddr)>,
 }
@@ -38,7 +38,6 @@ impl Locations {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that `node` may be at `ip`.
     pub(crate) fn hint(&self, node: NodeId, ip: IpAddr) {
         let hints = &mut self.state().hints;
         hints.retain(|(other, at, _)| (*other, *at) != (node, ip));
@@ -73,7 +72,6 @@ impl Locations {
         }
     }
 
-    /// Every verified member, with its IP address.
     pub(crate) fn verified(&self) -> Vec<(NodeId, IpAddr)> {
         let state = self.state();
         let verified = state.verified.iter();
@@ -94,10 +92,9 @@ impl Locations {
         Some(found)
     }
 
-    /// Wraps `inner` so that it dials verified addresses first.
     pub(crate) fn network(self: &Arc<Self>, inner: Arc<dyn Network>) -> Arc<dyn Network> {
         let locations = Arc::clone(self);
-        Arc::new(Located { locations, inner })
+        Arc::new(VerifiedFirstNetwork { locations, inner })
     }
 }
 
@@ -108,7 +105,6 @@ pub(crate) fn host_name(address: &str) -> Option<(&str, u16)> {
     is_name.then_some((host, port.parse().ok()?))
 }
 
-/// Keeps an address verified; see [`Locations::verify`].
 pub(crate) struct Verified<'a> {
     locations: &'a Locations,
     node: NodeId,
@@ -120,12 +116,12 @@ impl Drop for Verified<'_> {
     }
 }
 
-struct Located {
+struct VerifiedFirstNetwork {
     locations: Arc<Locations>,
     inner: Arc<dyn Network>,
 }
 
-impl Network for Located {
+impl Network for VerifiedFirstNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         self.inner.resolve(address)
     }

@@ -2,8 +2,9 @@
 //!
 //! There are three connections to each peer, so that neither a large transfer nor many clients can delay a
 //! heartbeat: one for heartbeats, votes and other small calls, one for log entries and snapshots, and one for
-//! forwarded requests. A fourth carries the console's reports. Each is dialled at first use and again after
-//! each loss. A stream or a vote request lives until either side ends it or HTTP/2 pings find the peer gone.
+//! forwarded requests. A fourth carries status reports for the web console. Each is dialled at first use and
+//! again after each loss. A stream or a vote request lives until either side ends it or HTTP/2 pings find the
+//! peer gone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +28,6 @@ use crate::consensus::raft::types::{LogId, TypeConfig};
 use crate::consensus::raft::workarounds::voter_log::VoterLog;
 use crate::consensus::term::LeaderTerm;
 
-/// A peer that does not accept a connection within this time is unreachable for now.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Peers {
@@ -138,7 +138,6 @@ impl Peer {
         })
     }
 
-    /// Records what the peer's vote response shows of its log.
     pub(super) fn record_vote(&self, request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) {
         if let Some(granted) = VoterLog::of(request, response) {
             *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = Some(granted);
@@ -148,12 +147,11 @@ impl Peer {
     /// Notes an election in `term`, and waits until this replica starts a later one.
     pub(super) async fn election_after(&self, term: u64) {
         self.election.send_modify(|latest| *latest = term.max(*latest));
-        // The sender is in `self`, so the channel cannot close.
         let _ = self.election.subscribe().wait_for(|latest| *latest > term).await;
     }
 
-    /// The newest entry of `request` that the peer is known to hold. Call it only after the request was
-    /// created, because openraft counts the local response as an acknowledgement by the peer. See
+    /// The newest entry of `request` that the peer is known to hold. The caller acknowledges it on the peer's
+    /// behalf, which is valid only for a request that openraft has already created. See
     /// [`crate::consensus::raft::workarounds::voter_log`].
     pub(super) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let granted = (*self.granted.lock().unwrap_or_else(PoisonError::into_inner))?;
@@ -169,7 +167,6 @@ impl Peer {
         request
     }
 
-    /// The connection for small and urgent calls.
     pub(crate) fn urgent(&self) -> WireClient<Channel> {
         self.urgent.clone()
     }

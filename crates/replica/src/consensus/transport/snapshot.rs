@@ -1,7 +1,7 @@
 //! Sends and receives snapshots in chunks, on the bulk connection.
 //!
-//! A broken transfer resumes at what the receiver has on disk. Nothing is installed before the whole file is
-//! verified.
+//! A broken transfer resumes after the bytes that the receiver has on disk. Nothing is installed before the
+//! whole file is verified.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ fn from_id(id: Option<wire::SnapshotId>) -> Result<SnapshotId, Status> {
     })
 }
 
-fn failed(error: StoreError) -> Status {
+fn to_status(error: StoreError) -> Status {
     let text = quorate_types::chain(&error);
     match error {
         StoreError::Snapshot(_) => Status::aborted(text),
@@ -68,13 +68,12 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, reader: Box<dyn SnapshotReader
     let response = client.install_snapshot(peer.request(chunks)).await;
     // If a local read error ended the stream early, report that. The receiver saw only the end of the stream.
     if let Some(error) = failure.lock().await.take() {
-        return Err(failed(error));
+        return Err(to_status(error));
     }
     convert::from_vote(response?.into_inner().vote)
 }
 
-/// The file from `offset` on, as chunks; the first one carries `start`, and there is one even when nothing is
-/// left.
+/// Streams the file from `offset`. The first chunk carries `start`, and is sent even if it has no bytes.
 fn chunks(
     reader: Box<dyn SnapshotReader>,
     start: wire::SnapshotStart,
@@ -108,11 +107,10 @@ pub(crate) async fn offset(store: &dyn Store, id: Option<wire::SnapshotId>) -> R
     Ok(store
         .receive_snapshot(from_id(id)?)
         .await
-        .map_err(failed)?
+        .map_err(to_status)?
         .offset())
 }
 
-/// Receives and installs a snapshot, and returns this replica's vote.
 pub(crate) async fn receive(
     raft: &Raft,
     store: &Arc<dyn Store>,
@@ -126,14 +124,14 @@ pub(crate) async fn receive(
     let start = convert::required(first.start, "start")?;
     let vote = convert::from_vote(start.vote)?;
     let id = from_id(start.id)?;
-    let mut inbox = store.receive_snapshot(id).await.map_err(failed)?;
+    let mut inbox = store.receive_snapshot(id).await.map_err(to_status)?;
     write_chunk(&mut *inbox, first.offset, first.bytes).await?;
     while let Some(chunk) = chunks.message().await? {
         write_chunk(&mut *inbox, chunk.offset, chunk.bytes).await?;
     }
-    inbox.finish().await.map_err(failed)?;
+    inbox.finish().await.map_err(to_status)?;
 
-    let opened = store.open_snapshot().await.map_err(failed)?;
+    let opened = store.open_snapshot().await.map_err(to_status)?;
     let reader = opened.ok_or_else(|| Status::aborted("the snapshot was superseded during the transfer"))?;
     let meta =
         state_machine::meta(&reader.snapshot().meta).map_err(|error| Status::aborted(error.to_string()))?;
@@ -154,5 +152,5 @@ async fn write_chunk(inbox: &mut dyn SnapshotInbox, offset: u64, bytes: Bytes) -
     if bytes.is_empty() {
         return Ok(());
     }
-    inbox.write(offset, bytes).await.map(|_| ()).map_err(failed)
+    inbox.write(offset, bytes).await.map(|_| ()).map_err(to_status)
 }

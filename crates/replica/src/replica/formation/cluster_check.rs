@@ -1,4 +1,4 @@
-//! Decides whether the listed peers belong to this replica's cluster or to another. No I/O.
+//! Decides whether the peers in the configured replica list belong to this replica's cluster. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -53,12 +53,12 @@ mod tests {
     fn a_replica_is_foreign_only_among_a_majority_of_another_cluster() {
         let (mine, other, third) = (ClusterId(1), ClusterId(2), ClusterId(3));
         let cases: &[(&str, usize, &[ClusterId], &str)] = &[
-            ("alone", 1, &[], "ours"),
+            ("a cluster of one", 1, &[], "ours"),
             ("no responses", 3, &[], "unknown"),
-            ("one of ours", 3, &[mine], "ours"),
-            ("one foreign", 3, &[other], "unknown"),
+            ("one peer in our cluster", 3, &[mine], "ours"),
+            ("one foreign peer", 3, &[other], "unknown"),
             ("one foreign and one of ours", 3, &[other, mine], "ours"),
-            ("two foreign", 3, &[other, other], "foreign"),
+            ("two foreign peers", 3, &[other, other], "foreign"),
             ("two of different clusters", 3, &[other, third], "unknown"),
             ("two foreign of five", 5, &[other, other], "unknown"),
             (

@@ -24,12 +24,10 @@ use crate::consensus::transport::caller::Caller;
 use crate::consensus::transport::identify::{MemberRecord, identify_peer};
 use crate::recover::applied_members;
 
-/// The pause before an address that did not respond is tried again.
 const ADDRESS_RETRY: Duration = Duration::from_secs(1);
 /// The least time that the peers get to respond. One that is down delays the start by this much.
 const PEER_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 
-/// Where an address leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Destination {
     ThisProcess,
@@ -38,7 +36,6 @@ enum Destination {
     Unknown,
 }
 
-/// The checks before a replica starts Raft on an existing data directory.
 pub(crate) struct CopyGate<'a> {
     pub(crate) formation: &'a Formation,
     pub(crate) check: &'a CopyCheck,
@@ -48,7 +45,7 @@ pub(crate) struct CopyGate<'a> {
 
 impl CopyGate<'_> {
     /// Returns when the replica may take part in its cluster, which for a copy is never.
-    pub(crate) async fn pass(&self) -> Result<(), Fault> {
+    pub(crate) async fn block_if_copy(&self) -> Result<(), Fault> {
         quorate_types::sabotage!(CopyAccepted => return Ok(()););
         let node = self.check.me.node;
         let members = self.stored_members().await.map_err(Fault::Store)?;
@@ -60,15 +57,14 @@ impl CopyGate<'_> {
         };
         tokio::select! {
             biased;
-            () = self.reached_at(&own.peer_address) => {}
-            () = self.called_here() => {}
+            () = self.wait_until_reachable_at(&own.peer_address) => {}
+            () = self.wait_for_member_call() => {}
         }
-        self.cleared_by(&peers).await;
+        self.block_if_peers_detect_copy(&peers).await;
         Ok(())
     }
 
-    /// Returns when `address` leads to this process.
-    async fn reached_at(&self, address: &str) {
+    async fn wait_until_reachable_at(&self, address: &str) {
         loop {
             let destination = self.destination(address).await;
             if destination == Destination::ThisProcess {
@@ -95,9 +91,8 @@ impl CopyGate<'_> {
 
     /// Returns when a member has called this replica. The caller knows no other address for this replica, so
     /// the address in the current membership leads here: after `member update`, or through NAT.
-    async fn called_here(&self) {
+    async fn wait_for_member_call(&self) {
         let is_for_me = |call: &Option<Caller>| call.is_some_and(|caller| caller.to == self.check.me.node);
-        // The sender lives as long as the formation.
         let _ = self.formation.early_call.subscribe().wait_for(is_for_me).await;
     }
 
@@ -117,9 +112,9 @@ impl CopyGate<'_> {
         }
     }
 
-    /// Returns unless a peer that responds knows that this directory is a copy. That finding is final:
-    /// otherwise a copy would step in whenever the original restarts.
-    async fn cleared_by(&self, peers: &[Member]) {
+    /// Never returns if a peer knows that this directory is a copy. The check is not repeated: otherwise a
+    /// copy would step in whenever the original restarts.
+    async fn block_if_peers_detect_copy(&self, peers: &[Member]) {
         loop {
             let requested = Instant::now();
             let responses = join_all(peers.iter().map(|peer| self.records_of(peer))).await;
@@ -168,7 +163,7 @@ impl CopyGate<'_> {
             };
             next = last.position.index.0 + 1;
             let latest = entries.iter().rfind(|entry| entry.kind == EntryKind::Membership);
-            // Raft reports an entry that cannot be decoded.
+            // Skip an entry that cannot be decoded. Raft reports it when it starts.
             if let Some(Ok(membership)) = latest.map(|entry| Membership::open(&entry.payload)) {
                 members = membership.members;
             }

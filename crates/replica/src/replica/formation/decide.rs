@@ -11,7 +11,6 @@ use crate::base::config::MemberConfig;
 use crate::base::fault::Fault;
 use crate::consensus::transport::identify::PeerIdentity;
 
-/// Checks that the data directory belongs to the replica `name`.
 pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<Directory, Fault> {
     if directory.name != *name {
         let why = format!(
@@ -40,7 +39,7 @@ pub(super) fn may_rename(
     members.iter().any(is_renamed) || !is_old_name_listed && (listed.len() == 1 || members.len() > 1)
 }
 
-/// The cluster and node id of this replica.
+/// This replica's cluster and node id. `Directory` is the identity that is stored in the data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Placement {
     pub(crate) directory: Directory,
@@ -53,7 +52,6 @@ pub(crate) struct Placement {
 #[derive(Debug)]
 pub(super) enum Decision {
     Placement(Placement),
-    /// Ask to join this cluster as a new member.
     Join(ClusterId),
     Wait(String),
 }
@@ -170,15 +168,15 @@ fn resume(directory: &Directory, responses: &BTreeMap<MemberName, PeerIdentity>)
             .filter(|response| response.cluster == Some(directory.cluster));
         Decision::Placement(Placement {
             directory: directory.clone(),
-            initial: ours.find_map(|response| first_members(response, directory.incarnation)),
+            initial: ours.find_map(|response| initial_members(response, directory.incarnation)),
         })
     })
 }
 
 /// The founders of a cluster that may have no leader yet, if `incarnation` is one of them. This replica's log
 /// then starts with the same entry as theirs.
-fn first_members(response: &PeerIdentity, incarnation: Incarnation) -> Option<BTreeMap<NodeId, Member>> {
-    let is_first = response.members_index == 0 && !response.members_settled;
+fn initial_members(response: &PeerIdentity, incarnation: Incarnation) -> Option<BTreeMap<NodeId, Member>> {
+    let is_first = response.members_index == 0 && !response.members_committed;
     let members = || response.members.iter();
     (is_first && members().any(|member| member.incarnation == incarnation))
         .then(|| members().map(|member| (member.node, member.clone())).collect())
@@ -212,8 +210,8 @@ fn follow_existing(
     // All founders compute the same members, and must start before anything can be committed. A later member
     // counts only once its admission is committed.
     let known = in_cluster()
-        .filter(|(_, _, response)| response.members_settled || response.members_index == 0)
-        .find_map(|(_, _, response)| Some((ours(response)?, first_members(response, incarnation))));
+        .filter(|(_, _, response)| response.members_committed || response.members_index == 0)
+        .find_map(|(_, _, response)| Some((ours(response)?, initial_members(response, incarnation))));
     if let Some((node, initial)) = known {
         return Some(Decision::Placement(Placement {
             directory: Directory {

@@ -18,7 +18,7 @@ fn listed(replicas: &[&str]) -> Vec<MemberConfig> {
     replicas.iter().map(config).collect()
 }
 
-fn empty(incarnation: u128) -> PeerIdentity {
+fn empty_peer(incarnation: u128) -> PeerIdentity {
     let listed = ["a", "b", "c"].map(str::to_owned).to_vec();
     PeerIdentity {
         incarnation: Incarnation(incarnation),
@@ -26,7 +26,7 @@ fn empty(incarnation: u128) -> PeerIdentity {
         members: Vec::new(),
         listed,
         members_index: 0,
-        members_settled: false,
+        members_committed: false,
         client_address: String::new(),
         seen_clusters: Vec::new(),
         boot: None,
@@ -42,14 +42,13 @@ fn member_of_7(a: Option<Incarnation>) -> PeerIdentity {
     PeerIdentity {
         cluster: Some(ClusterId(7)),
         members: members.collect(),
-        ..empty(0xb)
+        ..empty_peer(0xb)
     }
 }
 
-/// The same response, with its membership committed.
 fn committed(response: PeerIdentity) -> PeerIdentity {
     PeerIdentity {
-        members_settled: true,
+        members_committed: true,
         ..response
     }
 }
@@ -89,7 +88,7 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
     };
     let decide_with = |reported: &str| {
         let responses = [("b", 0xb), ("c", 0xc)].map(|(peer, incarnation)| {
-            let mut response = empty(incarnation);
+            let mut response = empty_peer(incarnation);
             response.client_address = reported.to_owned();
             (name(peer), response)
         });
@@ -106,7 +105,7 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
 
 /// The cluster that `a`, `b` and `c` with these directories form.
 fn abc_cluster_id() -> ClusterId {
-    match decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) {
+    match decide_for_a(&[("b", empty_peer(0xb)), ("c", empty_peer(0xc))], &[]) {
         Decision::Placement(placement) => placement.directory.cluster,
         other => panic!("no cluster was formed: {other:?}"),
     }
@@ -120,29 +119,29 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
         incarnation: MINE,
         name: name("a"),
     };
-    let begun = |incarnation| PeerIdentity {
+    let logless_peer = |incarnation| PeerIdentity {
         cluster: Some(abc_cluster_id()),
-        ..empty(incarnation)
+        ..empty_peer(incarnation)
     };
     let cases: &[(&str, ClusterId, &[(&str, PeerIdentity)], &[&str], &str)] = &[
         (
             "the others are empty",
             abc_cluster_id(),
-            &[("b", empty(0xb)), ("c", empty(0xc))],
+            &[("b", empty_peer(0xb)), ("c", empty_peer(0xc))],
             &[],
-            "forms",
+            "writes the first entry",
         ),
         (
             "all stopped before their first log entry",
             abc_cluster_id(),
-            &[("b", begun(0xb)), ("c", begun(0xc))],
+            &[("b", logless_peer(0xb)), ("c", logless_peer(0xc))],
             &[],
-            "forms",
+            "writes the first entry",
         ),
         (
             "c does not respond",
             abc_cluster_id(),
-            &[("b", begun(0xb))],
+            &[("b", logless_peer(0xb))],
             &["c"],
             "waits: waiting for c",
         ),
@@ -151,7 +150,7 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
             ClusterId(7),
             &[("b", member_of_7(None)), ("c", member_of_7(Some(MINE)))],
             &[],
-            "forms",
+            "writes the first entry",
         ),
         (
             "c has committed the first entry",
@@ -161,26 +160,26 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
                 ("c", committed(member_of_7(Some(MINE)))),
             ],
             &[],
-            "follows",
+            "gets the log from the leader",
         ),
         (
             "b knows a with another data directory",
             ClusterId(7),
             &[("b", member_of_7(Some(Incarnation(9))))],
             &["c"],
-            "follows",
+            "gets the log from the leader",
         ),
         (
             "b belongs to another cluster",
             abc_cluster_id(),
             &[("b", member_of_7(None))],
             &["c"],
-            "follows",
+            "gets the log from the leader",
         ),
         (
             "c was wiped",
             ClusterId(7),
-            &[("b", member_of_7(None)), ("c", empty(0xc))],
+            &[("b", member_of_7(None)), ("c", empty_peer(0xc))],
             &[],
             "waits: waiting for the members of the cluster that b belongs to",
         ),
@@ -192,9 +191,9 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
             Decision::Placement(placement) => {
                 assert_eq!(placement.directory, own(*cluster), "{case}");
                 if placement.initial.is_some() {
-                    "forms"
+                    "writes the first entry"
                 } else {
-                    "follows"
+                    "gets the log from the leader"
                 }
                 .to_owned()
             }
@@ -211,9 +210,14 @@ fn a_joining_replica_never_forms_a_cluster() {
         joins: true,
         directory: None,
     };
-    let responses = |b: PeerIdentity| BTreeMap::from([(name("b"), b), (name("c"), empty(0xc))]);
+    let responses = |b: PeerIdentity| BTreeMap::from([(name("b"), b), (name("c"), empty_peer(0xc))]);
     let list = listed(&["a", "b", "c"]);
-    let decision = decide(&me, &list, &responses(empty(0xb)), &["d (no answer)".to_owned()]);
+    let decision = decide(
+        &me,
+        &list,
+        &responses(empty_peer(0xb)),
+        &["d (no answer)".to_owned()],
+    );
     let Decision::Wait(why) = decision else {
         panic!("it does not wait: {decision:?}")
     };
@@ -229,56 +233,56 @@ fn a_joining_replica_never_forms_a_cluster() {
 fn an_empty_replica_waits_forms_or_joins() {
     let other_list = PeerIdentity {
         listed: vec!["a".to_owned(), "b".to_owned()],
-        ..empty(0xc)
+        ..empty_peer(0xc)
     };
     let foreign = PeerIdentity {
         members: vec![member(NodeId(1), &listed(&["x"])[0], MINE)],
         ..member_of_7(None)
     };
-    let at = |members_index, members_settled| PeerIdentity {
+    let at = |members_index, members_committed| PeerIdentity {
         members_index,
-        members_settled,
+        members_committed,
         ..member_of_7(Some(MINE))
     };
     let in_cluster_8 = PeerIdentity {
         cluster: Some(ClusterId(8)),
         ..member_of_7(Some(MINE))
     };
-    let begun = PeerIdentity {
+    let logless_peer = PeerIdentity {
         cluster: Some(abc_cluster_id()),
-        ..empty(0xb)
+        ..empty_peer(0xb)
     };
     let cases: &[(&str, &[(&str, PeerIdentity)], &[&str], &str)] = &[
         ("no responses", &[], &["b", "c"], "wait: waiting for b, c"),
         (
             "only a majority responds",
-            &[("b", empty(0xb))],
+            &[("b", empty_peer(0xb))],
             &["c"],
             "wait: waiting for c",
         ),
         (
             "lists differ",
-            &[("b", empty(0xb)), ("c", other_list)],
+            &[("b", empty_peer(0xb)), ("c", other_list)],
             &[],
             "wait: waiting for the replica lists to agree",
         ),
         (
             "all are empty",
-            &[("b", empty(0xb)), ("c", empty(0xc))],
+            &[("b", empty_peer(0xb)), ("c", empty_peer(0xc))],
             &[],
-            "member: node 1, forms",
+            "member: node 1, writes the first entry",
         ),
         (
             "b has formed a cluster with a",
             &[("b", member_of_7(Some(MINE)))],
             &["c"],
-            "member: node 1, forms",
+            "member: node 1, writes the first entry",
         ),
         (
             "b has formed a cluster with a, and it has a leader",
             &[("b", committed(member_of_7(Some(MINE))))],
             &["c"],
-            "member: node 1, follows",
+            "member: node 1, gets the log from the leader",
         ),
         (
             "b knows a with another data directory",
@@ -296,7 +300,7 @@ fn an_empty_replica_waits_forms_or_joins() {
             "a's admission is committed",
             &[("b", at(9, true))],
             &["c"],
-            "member: node 1, follows",
+            "member: node 1, gets the log from the leader",
         ),
         (
             "a's admission is not committed",
@@ -308,7 +312,7 @@ fn an_empty_replica_waits_forms_or_joins() {
             "only c knows that a's admission is committed",
             &[("b", at(9, false)), ("c", at(9, true))],
             &[],
-            "member: node 1, follows",
+            "member: node 1, gets the log from the leader",
         ),
         (
             "two clusters",
@@ -324,15 +328,15 @@ fn an_empty_replica_waits_forms_or_joins() {
         ),
         (
             "b is starting, and c was wiped like a",
-            &[("b", member_of_7(None)), ("c", empty(0xc))],
+            &[("b", member_of_7(None)), ("c", empty_peer(0xc))],
             &[],
             "wait: waiting for the members of the cluster that b belongs to",
         ),
         (
             "b stopped before its first log entry",
-            &[("b", begun), ("c", empty(0xc))],
+            &[("b", logless_peer), ("c", empty_peer(0xc))],
             &[],
-            "member: node 1, forms",
+            "member: node 1, writes the first entry",
         ),
     ];
     for (case, responses, missing, want) in cases {
@@ -341,9 +345,9 @@ fn an_empty_replica_waits_forms_or_joins() {
             Decision::Join(cluster) => format!("join: cluster {}", cluster.0),
             Decision::Placement(placement) => {
                 let how = if placement.initial.is_some() {
-                    "forms"
+                    "writes the first entry"
                 } else {
-                    "follows"
+                    "gets the log from the leader"
                 };
                 format!("member: node {}, {how}", placement.directory.node)
             }
@@ -353,7 +357,7 @@ fn an_empty_replica_waits_forms_or_joins() {
 }
 
 #[test]
-fn all_founders_compute_the_same_cluster() {
+fn all_initial_members_compute_the_same_cluster() {
     let list = listed(&["a", "b", "c"]);
     let directories = [("a", 0xa), ("b", 0xb), ("c", 0xc)];
     let groups: Vec<_> = directories
@@ -362,7 +366,7 @@ fn all_founders_compute_the_same_cluster() {
             let responses = directories
                 .iter()
                 .filter(|(peer, _)| peer != me)
-                .map(|(peer, inc)| (name(peer), empty(*inc)));
+                .map(|(peer, inc)| (name(peer), empty_peer(*inc)));
             let replica = Me {
                 name: &name(me),
                 incarnation: Incarnation(*incarnation),
@@ -382,16 +386,17 @@ fn all_founders_compute_the_same_cluster() {
 
 #[test]
 fn a_late_founder_starts_with_the_same_members() {
-    let Decision::Placement(first) = decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) else {
+    let Decision::Placement(first) = decide_for_a(&[("b", empty_peer(0xb)), ("c", empty_peer(0xc))], &[])
+    else {
         panic!("a does not form a cluster")
     };
     let members = first.initial.expect("the first members");
-    let begun = PeerIdentity {
+    let logless_peer = PeerIdentity {
         cluster: Some(first.directory.cluster),
         members: members.values().cloned().collect(),
-        ..empty(0xb)
+        ..empty_peer(0xb)
     };
-    let Decision::Placement(second) = decide_for_a(&[("b", begun)], &["c"]) else {
+    let Decision::Placement(second) = decide_for_a(&[("b", logless_peer)], &["c"]) else {
         panic!("a does not adopt b's members")
     };
     assert_eq!(second.directory, first.directory);

@@ -25,13 +25,14 @@ pub(crate) async fn begin_log(
     members: &BTreeMap<NodeId, Member>,
 ) -> Result<(), StoreError> {
     let (vote, entry) = first_vote_and_entry(members);
-    // The vote goes first. A vote for term 0 without an entry then means that a power cut interrupted this.
+    // The vote goes first. A vote for term 0 without an entry then means that a power cut interrupted this
+    // function.
     let vote = durable(|done| store.save_vote(vote, done));
     let entry = durable(|done| store.append(vec![entry], done));
     try_join(vote, entry).await.map(|_| ())
 }
 
-/// The state of a follower of the first candidate in term 0, in which no leader is ever elected.
+/// Builds a vote and a membership entry as if the first candidate had led term 0, which has no real leader.
 fn first_vote_and_entry(members: &BTreeMap<NodeId, Member>) -> (Vote, Entry) {
     let vote = Vote {
         term: Term(0),

@@ -9,7 +9,7 @@ use super::survivors::ADVICE;
 use crate::consensus::transport::identify::{Joining, join};
 
 /// Allows one redirect to the leader, and another in case the leader has just changed.
-const REDIRECTS_MAX: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 pub(super) enum NotJoined {
     /// A later attempt may succeed.
@@ -41,7 +41,7 @@ impl JoinRequest<'_> {
     }
 
     async fn follow_redirects(&self, mut address: String) -> Result<NodeId, NotJoined> {
-        for _ in 0..REDIRECTS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             match join(
                 self.cluster,
                 &self.applicant,
@@ -56,7 +56,7 @@ impl JoinRequest<'_> {
                 Ok(Joining::Refused(why)) => return Err(NotJoined::Waiting(why)),
                 Ok(Joining::Leader(leader)) if leader.is_empty() => break,
                 Ok(Joining::Leader(leader)) => address = leader,
-                // A member without a quorum may still name its last leader.
+                // A member without a quorum may redirect to a dead leader, so add the advice on quorum loss.
                 Err(why) => return Err(NotJoined::Waiting(format!("{why}; {ADVICE}"))),
             }
         }

@@ -1,8 +1,9 @@
 //! Finds this replica's cluster and node id: in its data directory, by forming a cluster, or by joining one.
 //!
 //! A replica with an empty directory asks every listed peer. It forms a cluster only if all of them are empty
-//! and have the same list; each then computes the same members and cluster id. If a peer's cluster already
-//! names this directory, the replica takes that member's node id. Otherwise it joins under a new one.
+//! and have the same list; each then computes the same members and cluster id. If a peer's membership already
+//! has this directory's random id (its incarnation), the replica takes that member's node id. Otherwise it
+//! joins under a new one.
 //!
 //! The list may name only a part of a cluster that has grown. So a replica also forms no cluster if it knows
 //! of members of an existing one ([`survivors`]), which dial it or are found among the other pods of its
@@ -50,13 +51,12 @@ use stateful_set::{DNS_CACHE_MAX, StatefulSet, Survey};
 use survivors::Survivors;
 
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause between two checks of whether the listed peers belong to another cluster.
 const CLUSTER_CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause between two rounds that ask the unlisted pods of a StatefulSet, which takes many DNS lookups.
 const SURVEY_PAUSE: Duration = Duration::from_secs(1);
 /// Empty replicas wait this long for the members of an existing cluster, whose liveness links redial within
 /// 375 ms.
-const LISTEN_FOR: Duration = Duration::from_millis(400);
+const EXISTING_CLUSTER_WAIT: Duration = Duration::from_millis(400);
 const LOG_EVERY: Duration = Duration::from_secs(5);
 /// How long a vote request is held until this replica is part of a cluster. It is enough for a round of
 /// requests and a sync. The candidate gives up earlier, and retries.
@@ -133,20 +133,16 @@ impl Formation {
         self.group.get()
     }
 
-    /// Subscribes to what this replica is waiting for before it can be part of a cluster.
     pub(crate) fn waiting(&self) -> watch::Receiver<String> {
         self.waiting.subscribe()
     }
 
-    /// Records the cluster that the data directory now belongs to.
     pub(crate) fn belongs_to(&self, cluster: ClusterId) {
         // Set once: a directory never changes its cluster.
         let _ = self.cluster.set(cluster);
     }
 
-    /// Records that this replica is now a running member.
-    pub(crate) fn settle(&self, group: Arc<Group>) {
-        // Set once, by the one task that forms.
+    pub(crate) fn set_group(&self, group: Arc<Group>) {
         let _ = self.group.set(group);
         self.waiting.send_replace(String::new());
     }
@@ -161,10 +157,9 @@ impl Formation {
         }
     }
 
-    /// Holds a vote request briefly, until this replica is part of a cluster. The founders notice at
-    /// different times that all are present, and the first candidate must not lose its election because of
-    /// that.
-    pub(crate) async fn receive_candidate(&self) {
+    /// Holds a vote request briefly, until this replica is part of a cluster. The initial members finish
+    /// bootstrapping at different times, and the first candidate must not lose its election because of that.
+    pub(crate) async fn delay_early_vote_request(&self) {
         if self.group().is_some() {
             return;
         }
@@ -175,7 +170,6 @@ impl Formation {
         let _ = timeout(VOTE_HOLD_MAX, waiting.wait_for(String::is_empty)).await;
     }
 
-    /// Whether a vote request arrived before this replica was part of the cluster.
     pub(crate) fn has_candidate(&self) -> bool {
         self.has_candidate.load(Ordering::Relaxed)
     }
@@ -308,7 +302,6 @@ impl Formation {
                 SURVEY_PAUSE
             };
             let pause = pause.mul_f64(0.5 + entropy::random_fraction());
-            // A vote request ends the pause early.
             let _ = timeout(pause, self.candidate_arrived.notified()).await;
         }
     }
@@ -334,8 +327,8 @@ impl Formation {
         responses.extend(members.map(|(name, pod)| (name.clone(), pod.clone())));
     }
 
-    /// Why this replica must not use `placement` yet. `all_empty_for` is set if it would be the first to form
-    /// the cluster.
+    /// Why this replica must not use `placement` yet. `all_empty_for` is set if all listed replicas are
+    /// empty, to how long they have been.
     fn reason_to_wait(
         &self,
         placement: &Placement,
@@ -343,14 +336,14 @@ impl Formation {
         survey: &Survey,
         all_empty_for: Option<Duration>,
     ) -> Option<String> {
-        // Without first members, the cluster runs already.
+        // Without initial members, the cluster is already running, so there is no reason to wait.
         placement.initial.as_ref()?;
         let reason_to_wait = self
             .survivors()
             .reason_to_wait(placement.directory.cluster, responses);
         reason_to_wait.or_else(|| {
             let waited = all_empty_for?;
-            let is_early = waited < LISTEN_FOR && !self.is_standalone();
+            let is_early = waited < EXISTING_CLUSTER_WAIT && !self.is_standalone();
             let early = || "checking for an existing cluster before forming a new one".to_owned();
             survey.reason_to_wait(waited).or_else(|| is_early.then(early))
         })
@@ -453,7 +446,6 @@ impl Formation {
     }
 }
 
-/// Whether the store has a vote, a log or a snapshot for Raft to start from.
 fn has_raft_state(store: &dyn Store) -> bool {
     let log = store.log_state();
     let has_voted = log.vote.is_some_and(|vote| vote.term > Term(0));

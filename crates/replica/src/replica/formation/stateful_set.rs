@@ -36,12 +36,10 @@ pub(super) struct StatefulSet {
     pub(super) unlisted: BTreeMap<MemberName, String>,
 }
 
-/// What is known about the pods that are not listed.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) responses: BTreeMap<MemberName, PeerIdentity>,
-    /// A message about a pod that exists and does not respond.
-    silent: Option<String>,
+    unresponsive_warning: Option<String>,
     /// Describes what a stale DNS response may hide.
     dns_warning: Option<String>,
 }
@@ -50,12 +48,12 @@ impl Survey {
     /// Why no cluster may be formed yet, when the listed pods have been known as empty for `waited`.
     pub(super) fn reason_to_wait(&self, waited: Duration) -> Option<String> {
         let dns_warning = self.dns_warning.clone().filter(|_| waited < DNS_CACHE_MAX);
-        self.silent.clone().or(dns_warning)
+        self.unresponsive_warning.clone().or(dns_warning)
     }
 
     /// Whether there was no trace of another pod.
     pub(super) fn is_empty(&self) -> bool {
-        self.responses.is_empty() && self.silent.is_none() && self.dns_warning.is_none()
+        self.responses.is_empty() && self.unresponsive_warning.is_none() && self.dns_warning.is_none()
     }
 }
 
@@ -132,7 +130,7 @@ impl StatefulSet {
             match response {
                 Ok(response) => _ = survey.responses.insert(name.clone(), response),
                 Err(why) if is_in_service => {
-                    survey.silent = Some(format!(
+                    survey.unresponsive_warning = Some(format!(
                         "waiting for {name} ({why}), which may belong to a cluster; start it, or scale the \
                          StatefulSet down if its data is not needed"
                     ));
@@ -149,7 +147,7 @@ impl StatefulSet {
         network: &Arc<dyn Network>,
     ) -> Option<(MemberName, PeerIdentity)> {
         let inner = Arc::clone(network);
-        let direct: Arc<dyn Network> = Arc::new(Direct { pod, inner });
+        let direct: Arc<dyn Network> = Arc::new(FixedAddressNetwork { pod, inner });
         let mut asked = Vec::new();
         for (name, address) in &self.unlisted {
             asked.push(identify_peer(name, address, &direct));
@@ -173,12 +171,12 @@ fn remove_all(set: &mut BTreeSet<SocketAddr>, addresses: &[SocketAddr]) -> bool 
 }
 
 /// Dials one pod, whatever a name resolves to. TLS still verifies the name.
-struct Direct {
+struct FixedAddressNetwork {
     pod: SocketAddr,
     inner: Arc<dyn Network>,
 }
 
-impl Network for Direct {
+impl Network for FixedAddressNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         self.inner.resolve(address)
     }

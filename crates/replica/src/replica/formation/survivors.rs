@@ -15,7 +15,7 @@ use crate::consensus::transport::identify::PeerIdentity;
 /// More than the members of any cluster.
 const DIALLERS_MAX: usize = 64;
 
-/// What the operator can do about empty replicas beside a cluster without a quorum.
+/// Advice for the operator when empty replicas cannot join because the cluster has lost its quorum.
 pub(super) const ADVICE: &str = "if a majority of the data directories is permanently lost, run `quorate recover` on a \
                                  surviving replica or restore a backup";
 
@@ -35,7 +35,6 @@ struct Dialler {
 }
 
 impl Survivors {
-    /// Notes a connection from a member of `cluster`.
     pub(super) fn dialled_by(&mut self, cluster: ClusterId, node: NodeId, ip: Option<IpAddr>) {
         if self.diallers.len() < DIALLERS_MAX {
             let new = Dialler { ip, name: None };
@@ -65,7 +64,7 @@ impl Survivors {
     }
 
     /// Why the cluster `new` must not be formed, given the survivors known here or to a peer. Initial members
-    /// of `new` that are ahead of this replica dial it too, and do not count.
+    /// of `new` that have already started Raft dial this replica too, and do not count.
     pub(super) fn reason_to_wait(
         &self,
         new: ClusterId,

@@ -19,7 +19,7 @@ use crate::requests::messages::{IndexedResult, Proposal, Proposed};
 use crate::requests::read_index::conditional::Conditional;
 use crate::services::leases::request::{LeaseRequest, LeaseStatus};
 
-/// The limit on one follower's messages whose proposals are in flight. At the limit, the next is not read.
+/// At most this many messages of one follower are proposed concurrently. Further ones are not read yet.
 const MESSAGES_MAX: usize = 64;
 
 /// Proposes each forwarded command, and yields its position in the stream with its result as soon as that is
@@ -69,9 +69,9 @@ async fn propose_one(group: &Group, proposal: Proposal, arrived: Instant) -> Res
     })
 }
 
-/// The read index for a read that arrived before this call. `two_node_with` is the calling follower, if it
-/// will check that it still follows this leader. If the two are a majority, that replaces the heartbeat
-/// round.
+/// Returns the read index. `two_node_with` is the calling follower, if it will check on receipt that it still
+/// follows this leader. If leader and follower are a majority, that check replaces the heartbeat round
+/// (`barrier`), and the result is valid only if the follower's vote matches `if_follows`.
 pub(crate) async fn read_index(
     group: &Group,
     two_node_with: Option<NodeId>,
@@ -90,8 +90,8 @@ pub(crate) async fn read_index(
     })
 }
 
-/// Serves forwarded lease requests. `checks_vote` is true if the follower `from` will check its own vote, as
-/// for a read.
+/// Serves forwarded lease requests. `checks_vote` is true if the follower `from` will check that it still
+/// follows this leader, as in [`read_index`].
 pub(crate) async fn ask_leases(
     group: &Group,
     from: NodeId,

@@ -21,13 +21,12 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::transport::server::Connected;
 
-use super::service::{PeerService, Remote};
+use super::service::{PeerService, RemoteAddress};
 use crate::base::tasks::TaskGroup;
 use crate::consensus::transport::wire::peer_server::PeerServer;
 
 /// The limit on open connections. Further ones are closed at once. A peer needs only a few.
 const CONNECTIONS_MAX: usize = 1_024;
-/// A connection that has not sent the HTTP/2 preface within this time is closed.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The HTTP/2 connection preface (RFC 9113, section 3.4). tonic would wait for it forever, because its pings
 /// start only afterwards.
@@ -58,7 +57,7 @@ pub(crate) fn serve(
             Ok(stream) => match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
                     let connection = Connection::new(stream, permit, &stop, &tasks);
-                    tasks.spawn(pass_on(connection, grpc.clone()));
+                    tasks.spawn(forward_if_http2(connection, grpc.clone()));
                 }
                 Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
             },
@@ -81,11 +80,9 @@ pub(crate) fn serve(
     }
 }
 
-/// Passes a connection on to the gRPC server if it speaks HTTP/2, and closes it otherwise.
-async fn pass_on(mut connection: Connection, grpc: mpsc::Sender<Connection>) {
+async fn forward_if_http2(mut connection: Connection, grpc: mpsc::Sender<Connection>) {
     if speaks_http2(&mut connection).await {
         connection.stream.unread(PREFACE);
-        // The server is gone when the replica stops.
         let _ = grpc.send(connection).await;
     }
 }
@@ -135,7 +132,6 @@ impl Connection {
         }
     }
 
-    /// Turns a pending write into an error once the replica stops.
     fn or_stopped<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if written.is_pending() {
             self.poll_stopped(cx)?;
@@ -145,10 +141,10 @@ impl Connection {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Remote;
+    type ConnectInfo = RemoteAddress;
 
     fn connect_info(&self) -> Self::ConnectInfo {
-        Remote(self.stream.remote())
+        RemoteAddress(self.stream.remote())
     }
 }
 
@@ -210,7 +206,7 @@ mod tests {
         let at_once = Duration::ZERO;
         let cases: [(&str, &[u8], bool, Duration); 7] = [
             ("HTTP/2", PREFACE, true, at_once),
-            ("the previous release's direct protocol", b"Q", false, at_once),
+            ("the previous release's non-gRPC protocol", b"Q", false, at_once),
             ("nothing", b"", false, PREFACE_TIMEOUT),
             ("one byte", b"P", false, PREFACE_TIMEOUT),
             ("truncated preface", &PREFACE[..23], false, PREFACE_TIMEOUT),
@@ -243,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_breaks_when_its_replica_stops_and_is_waited_for() {
+    async fn stopping_a_replica_breaks_its_connections_and_waits_for_them() {
         let mut listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_address().expect("an address");
         let (dialed, accepted) = futures_util::future::join(Tcp.dial(&address), listener.accept()).await;

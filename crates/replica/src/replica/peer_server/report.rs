@@ -1,4 +1,4 @@
-//! Forwards a peer's request for a console status report to the server, which builds it off the Raft threads.
+//! Forwards a peer's request for this replica's web console status to `quorate-server`, which builds it.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-pub(crate) const REPORT_WITHIN: Duration = Duration::from_millis(500);
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The channel to the task that builds this replica's reports. Cheap to clone.
 #[derive(Clone, Default)]
@@ -21,6 +21,6 @@ impl Reporter {
     pub(super) async fn report(&self) -> Option<Vec<u8>> {
         let (respond, response) = oneshot::channel();
         self.0.get()?.try_send(respond).ok()?;
-        timeout(REPORT_WITHIN, response).await.ok()?.ok()
+        timeout(REPORT_TIMEOUT, response).await.ok()?.ok()
     }
 }

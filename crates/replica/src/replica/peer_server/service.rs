@@ -1,4 +1,4 @@
-//! The gRPC service for peers.
+//! The gRPC service for peers. `Formation` bootstraps the replica, and then provides its running `Group`.
 //!
 //! A call is accepted only if its cluster, node ids and data directory match what this replica knows.
 
@@ -30,9 +30,8 @@ pub(crate) struct PeerService {
     pub(crate) reporter: Reporter,
 }
 
-/// The source of the connection that a request came over.
 #[derive(Clone, Copy)]
-pub(super) struct Remote(pub(super) Option<SocketAddr>);
+pub(super) struct RemoteAddress(pub(super) Option<SocketAddr>);
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -42,7 +41,6 @@ impl PeerService {
         group.ok_or_else(|| Status::unavailable("this replica is not part of a cluster yet"))
     }
 
-    /// Checks the call's cluster, sender and receiver.
     fn admit<T>(&self, request: &Request<T>) -> Result<(&Consensus, Caller), Status> {
         self.formation.note_call(request.metadata());
         let group = self.group()?;
@@ -54,11 +52,10 @@ impl PeerService {
         Ok((&group.consensus, caller))
     }
 
-    /// Checks a request for a vote or a pre-vote.
     async fn admit_candidate(&self, request: &Request<wire::VoteRequest>) -> Result<&Consensus, Status> {
-        // Record the call first, because the candidate may give up during the following wait.
+        // Record the call, which proves this replica's address, before the wait below may be cancelled.
         self.formation.note_call(request.metadata());
-        self.formation.receive_candidate().await;
+        self.formation.delay_early_vote_request().await;
         let (consensus, caller) = self.admit(request)?;
         consensus.reject_rolled_back(caller.from, request.get_ref())?;
         Ok(consensus)
@@ -158,7 +155,10 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::JoinRequest>,
     ) -> Result<Response<wire::JoinResponse>, Status> {
-        let source = request.extensions().get::<Remote>().and_then(|remote| remote.0);
+        let source = request
+            .extensions()
+            .get::<RemoteAddress>()
+            .and_then(|remote| remote.0);
         let wire::JoinRequest {
             cluster_id,
             applicant,

@@ -39,12 +39,12 @@ impl Publisher {
     async fn publish_changes(&mut self) -> Option<()> {
         let mut logged = None;
         loop {
-            let Some(wanted) = self.difference() else {
+            let Some(desired) = self.pending_update() else {
                 self.members.changed().await.ok()?;
                 continue;
             };
             self.leadership.mark_unchanged();
-            match self.publish(wanted).await {
+            match self.publish(desired).await {
                 Err(error @ MemberError::Address(_)) if logged.as_ref() != Some(&error) => {
                     tracing::warn!(%error, "cannot publish this replica's configured name and addresses; retrying");
                     logged = Some(error);
@@ -61,22 +61,22 @@ impl Publisher {
     }
 
     /// The member record that this replica should have, if the stored record differs.
-    fn difference(&mut self) -> Option<Member> {
+    fn pending_update(&mut self) -> Option<Member> {
         let members = self.members.borrow_and_update();
         let stored = members.iter().find(|member| member.node == self.consensus.me)?;
-        let wanted = attributes::wanted(stored, &self.configured, self.etcd_membership);
-        (wanted != *stored).then_some(wanted)
+        let desired = attributes::wanted(stored, &self.configured, self.etcd_membership);
+        (desired != *stored).then_some(desired)
     }
 
-    async fn publish(&self, wanted: Member) -> Result<(), MemberError> {
+    async fn publish(&self, desired: Member) -> Result<(), MemberError> {
         let leader = self.leadership.borrow().leader.as_ref().map(|leader| leader.node);
         let leader = leader.ok_or(MemberError::NotLeader)?;
         if leader == self.consensus.me {
-            return self.local.publish(wanted, self.boot).await;
+            return self.local.publish(desired, self.boot).await;
         }
         let connection = connection_to(leader, &self.members.borrow(), &self.consensus.peers);
         let (_, peer) = connection.ok_or(MemberError::NotLeader)?;
-        let (mut client, request) = (peer.forwarding(), peer.request(to_member(&wanted, false)));
+        let (mut client, request) = (peer.forwarding(), peer.request(to_member(&desired, false)));
         match timeout(REQUEST_TIMEOUT, client.publish_member(request)).await {
             Ok(Ok(response)) => member_messages::from_changed(response.into_inner())
                 .unwrap_or(Err(MemberError::OutcomeUnknown))

@@ -21,13 +21,11 @@ use crate::consensus::raft::types::{LogId, RpcError, TypeConfig};
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
-/// The requests of one stream, tracked as openraft creates them.
 pub(crate) struct TrackedRequests<S> {
     inner: S,
     order: Arc<Order>,
 }
 
-/// The responses of one stream, filtered for openraft.
 pub(crate) struct OrderedResponses<S> {
     inner: S,
     order: Arc<Order>,
@@ -60,7 +58,6 @@ impl Order {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing in here leaves the state half changed.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -79,7 +76,6 @@ impl<S> TrackedRequests<S> {
 }
 
 impl<S> OrderedResponses<S> {
-    /// Wraps the peer's responses to the requests that `order` tracks.
     pub(crate) fn new(inner: S, order: Arc<Order>) -> Self {
         Self { inner, order }
     }
@@ -154,7 +150,7 @@ mod tests {
         LogId::new(leader, index)
     }
 
-    /// The entries after `previous` up to `last`; none when they are the same.
+    /// Builds a request with the entries `previous + 1..=last`, which may be empty.
     fn request((previous, last): (u64, u64)) -> Request {
         let entries = (previous + 1..=last).map(|index| Entry {
             log_id: at(index),
@@ -170,7 +166,7 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn crediting_a_response_to_later_requests_would_be_noticed() {
+        fn the_withholding_test_fails_if_the_workaround_is_disabled() {
             use quorate_types::sabotage::{Bug, with};
             let result = std::panic::catch_unwind(|| {
                 with(Bug::AnswerForLater, a_response_is_withheld_while_another_request_ends_at_the_same_entry);

@@ -51,14 +51,14 @@ impl DiskWaits {
 
     /// Runs `pre_vote`. Returns `None` if it starts or ends during a disk wait or the following grace period.
     pub(crate) async fn unless_waiting<T>(&self, pre_vote: impl Future<Output = T>) -> Option<T> {
-        if self.is_recent() {
+        if self.is_waiting_or_in_grace() {
             return None;
         }
         let response = pre_vote.await;
-        (!self.is_recent()).then_some(response)
+        (!self.is_waiting_or_in_grace()).then_some(response)
     }
 
-    fn is_recent(&self) -> bool {
+    fn is_waiting_or_in_grace(&self) -> bool {
         let state = self.state();
         state.is_waiting || Instant::now() < state.grace_until
     }

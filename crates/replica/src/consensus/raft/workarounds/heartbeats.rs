@@ -5,8 +5,8 @@
 //! heartbeat on in the background.
 //!
 //! Such a response acknowledges no entry. It only shows that the follower had not voted for a later candidate
-//! when the heartbeat arrived, which is all that a read needs: the store has a vote before any peer learns of
-//! it.
+//! when the heartbeat arrived, which is all that a read needs: a vote is always in the store before any peer
+//! learns of it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ use crate::consensus::raft::types::{LogId, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// No log reaches this index.
 const BEYOND_THE_LOG: u64 = u64::MAX / 2;
 /// How long to wait for openraft before the lease is renewed again. Not longer than any heartbeat interval.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
@@ -37,8 +36,7 @@ pub(crate) fn respond(
     requests: impl Stream<Item = Request>,
 ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let (latest, accepted) = watch::channel(None);
-    // The task ends when the stream ends or Raft stops.
-    tokio::spawn(pass_on(raft.clone(), installs, accepted));
+    tokio::spawn(feed_raft(raft.clone(), installs, accepted));
     requests.flat_map(move |request| {
         if is_acceptable(&store.log_state(), &request) && latest.send(Some(request.clone())).is_ok() {
             return stream::iter([Ok(Ok(None))]).boxed();
@@ -59,7 +57,11 @@ fn is_acceptable(log: &LogState, request: &Request) -> bool {
 }
 
 /// Gives openraft the latest heartbeat, from which it takes the leader's lease and the commit index.
-async fn pass_on(raft: Raft, installs: Installs, mut latest: watch::Receiver<Option<Request>>) -> Option<()> {
+async fn feed_raft(
+    raft: Raft,
+    installs: Installs,
+    mut latest: watch::Receiver<Option<Request>>,
+) -> Option<()> {
     loop {
         let request = next(&mut latest).await?;
         let mut synced = pin!(async {
@@ -67,7 +69,7 @@ async fn pass_on(raft: Raft, installs: Installs, mut latest: watch::Receiver<Opt
             raft.append_entries(request).await
         });
         // Until the sync ends, send heartbeats that cannot match the log: openraft rejects them at once and
-        // still renews the lease. It would keep the response to each matching heartbeat in memory until then.
+        // still renews the lease. Responses to matching heartbeats would pile up in memory.
         loop {
             let mut request = tokio::select! {
                 biased;
@@ -93,7 +95,7 @@ mod tests {
     use crate::consensus::raft::types;
 
     #[test]
-    fn a_later_vote_and_a_shorter_log_are_left_to_raft() {
+    fn a_follower_with_a_later_vote_or_shorter_log_does_not_acknowledge_locally() {
         let at = |index| Position {
             term: Term(4),
             leader: NodeId(2),

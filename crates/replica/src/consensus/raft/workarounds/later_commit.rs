@@ -1,4 +1,4 @@
-//! Drops a commit position that is later than the leadership which sent it.
+//! Ignores an append request's commit position if it is from a later term than the request itself.
 //!
 //! openraft checks a replication stream's leader and reads the commit position in two steps. A thread that
 //! stalls between them, while its node loses and regains leadership, sends the later term's commit with the

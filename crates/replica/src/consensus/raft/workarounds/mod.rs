@@ -5,15 +5,15 @@
 //! | An append response also counts for later requests | [`append_responses`] |
 //! | An append can carry a later leader's commit position | [`later_commit`] |
 //! | A new leader bisects each follower's log | [`voter_log`] |
-//! | The log is cut by entries only, not by bytes | [`log_size`] |
-//! | A purge by entries lowers a pending purge | [`log_size`] |
-//! | An append is not reported | [`submit`] |
+//! | The log is purged by entry count only, not by size | [`log_size`] |
+//! | A purge by entry count lowers the target index of a pending purge | [`log_size`] |
+//! | A proposer is not told when its entries are appended | [`submit`] |
 //! | A heartbeat's response waits for all earlier syncs | [`heartbeats`] |
 //! | The election timeout runs while a vote is synced | [`disk_waits`] |
 //! | Applying can overtake a queued snapshot | [`snapshot_install`] |
 //! | A snapshot that ends inside the log moves the log's progress back | [`snapshot_install`] |
 //!
-//! These belong to the code that they affect:
+//! These workarounds are in the code that they affect:
 //!
 //! | Problem | Workaround |
 //! |---|---|
@@ -23,7 +23,7 @@
 //! | A leader without a majority pauses heartbeats, but not replication | `replication_paused` in `transport::client` |
 //! | A restart forgets the leader's lease, and any candidate can ask to bypass it | `failover::vote_gate` |
 //! | A leadership transfer cannot be cancelled | `failover::transfer` |
-//! | `initialize` makes every founder campaign | `replica::formation::first_entry` |
+//! | `initialize` makes every initial member campaign | `replica::formation::first_entry` |
 
 pub(crate) mod append_responses;
 pub(crate) mod disk_waits;

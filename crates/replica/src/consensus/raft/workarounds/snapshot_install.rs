@@ -6,8 +6,8 @@
 //! stalls applying.
 //!
 //! So an empty append that commits the snapshot's last entry is sent first. Its response passes through the
-//! same queue. If the log has that entry, openraft applies the log and ignores the snapshot. Other appends
-//! wait until the installation ends.
+//! same queue, so the queue is empty when it arrives. If the log has that entry, openraft applies the log and
+//! ignores the snapshot. Other appends wait until the installation ends.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ pub(crate) type Results = BoxStream<'static, Vec<Option<EntryResult>>>;
 pub(crate) enum Submitted {
     Appended(Results),
     NotLeader,
-    /// This replica leads, but no majority has acknowledged it lately, or yet.
+    /// This replica leads, but no majority has acknowledged it within its lease.
     NoQuorum,
     /// Raft had stopped before it received the batch.
     Stopped,
@@ -42,7 +42,7 @@ pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> Submitted {
     let _ = raft.external_request(move |_| drop(handled)).await;
     let _ = was_handled.await;
     let mut results = results.peekable();
-    // Tokio's cooperative budget must not hide a result that is there.
+    // Tokio's cooperative budget must not make a ready result look pending.
     let rejection = match unconstrained(Pin::new(&mut results).peek()).now_or_never() {
         Some(Some(Ok(Err(ClientWriteError::ForwardToLeader(forward))))) => Some(forward.reason),
         _ => None,

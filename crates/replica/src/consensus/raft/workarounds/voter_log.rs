@@ -1,8 +1,8 @@
 //! Lets a new leader skip the search for where each voter's log ends.
 //!
-//! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which was half of a
-//! failover. But a granted vote already names the voter's last entry, so the steps up to that entry are
-//! answered locally.
+//! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which took half of
+//! the failover time. But a granted vote already names the voter's last entry, so the steps up to that entry
+//! are answered locally.
 //!
 //! This is safe. The voter had that entry on disk when it voted. If it comes from the same leader as the
 //! candidate's last entry and is not later, the logs match up to it (Raft, section 5.3). Other voters are
@@ -29,13 +29,12 @@ pub(crate) struct VoterLog {
 }
 
 impl VoterLog {
-    /// What the candidate that sent `request` learns from `response`.
     pub(crate) fn of(request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) -> Option<Self> {
         let (ours, last) = (request.last_log_id?, response.last_log_id?);
         let is_granted = response.vote_granted && response.vote == request.vote;
-        let is_ours =
+        let is_in_our_log =
             last.committed_leader_id() == ours.committed_leader_id() && last.index() <= ours.index();
-        (is_granted && is_ours).then_some(Self {
+        (is_granted && is_in_our_log).then_some(Self {
             candidate: request.vote.leader_id,
             last,
         })
@@ -43,10 +42,10 @@ impl VoterLog {
 
     /// The newest entry of `request` that the voter holds.
     pub(crate) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let is_to_us = request.vote.committed && request.vote.leader_id == self.candidate;
+        let is_from_candidate = request.vote.committed && request.vote.leader_id == self.candidate;
         let ids = request.entries.iter().map(|entry| entry.log_id);
         let held = ids.take_while(|id| id.index() <= self.last.index()).last();
-        held.filter(|_| is_to_us)
+        held.filter(|_| is_from_candidate)
     }
 
     /// Whether the candidate has applied its first entry. From then on, no response is given on the voter's
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_expires_once_its_leader_serves() {
+    fn local_responses_stop_once_the_leader_has_applied_its_first_entry() {
         let granted = VoterLog {
             candidate: leader(7, 3),
             last: LogId::new(leader(6, 1), 90),
