@@ -214,7 +214,7 @@ fn reason(rejection: &Rejection) -> v1::Reason {
         Rejection::InvalidParameter(_) => Reason::InvalidParameter,
         Rejection::ClientUnknown { .. } => Reason::ClientUnknown,
         // A retry of a request whose cached result has been discarded.
-        Rejection::RequestBelowFloor { .. } => Reason::RequestForgotten,
+        Rejection::SequenceTooOld { .. } => Reason::RequestForgotten,
         Rejection::ClientResultsLimit => Reason::ClientAnswersLimit,
         Rejection::ClientLimit => Reason::ClientLimit,
         Rejection::FeatureLevel { .. } => Reason::FeatureLevel,

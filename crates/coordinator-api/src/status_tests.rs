@@ -111,7 +111,7 @@ fn every_rejection_maps_to_its_reason_grpc_code_and_milvus_code() {
             Rejection::Coordinator(CoordinatorRejection::SessionFenced { session, epoch }) => SessionFenced,
             Rejection::ClientUnknown { client: ClientId(1) } => ClientUnknown,
             // A retry of a request whose cached result was discarded; `floor` is the lowest sequence kept.
-            Rejection::RequestBelowFloor { sequence: 1, floor: 2 } => RequestForgotten,
+            Rejection::SequenceTooOld { sequence: 1, floor: 2 } => RequestForgotten,
             Rejection::Coordinator(CoordinatorRejection::ChannelNotAssigned { collection: CollectionId(1), shard: 2 }) => ChannelNotHeld,
             Rejection::Coordinator(CoordinatorRejection::SegmentChanged { segment }) => SegmentChanged,
         }

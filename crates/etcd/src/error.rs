@@ -121,7 +121,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         // Some member runs an earlier release that cannot apply the command.
         Rejection::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
         // The cached result of a forwarded write was evicted, so the outcome is unknown.
-        Rejection::ClientUnknown { .. } | Rejection::RequestBelowFloor { .. } => timed_out(),
+        Rejection::ClientUnknown { .. } | Rejection::SequenceTooOld { .. } => timed_out(),
         Rejection::ClientResultsLimit | Rejection::ClientLimit | Rejection::Kv(KvRejection::LeaseLimit) => {
             too_many_requests()
         }

@@ -239,7 +239,7 @@ fn state_machine_rejection_errors() {
         "too many requests",
     );
     check(
-        rejected(Rejection::RequestBelowFloor {
+        rejected(Rejection::SequenceTooOld {
             sequence: 1,
             floor: 2, // Cached results below this sequence number were discarded.
         }),

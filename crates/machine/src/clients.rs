@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use quorate_format::v1;
-use quorate_state::{DigestInput, InvalidParameter, ShapeRule, stored_struct};
+use quorate_state::{DigestInput, InvalidParameter, ValueRule, stored_struct};
 use quorate_types::limits::{
     CLIENT_IDLE_MS, CLIENT_RESULTS_MAX, CLIENTS_MAX, CLIENTS_OVERSHOOT_MAX, EVICTIONS_PER_COMMAND_MAX,
 };
@@ -183,16 +183,16 @@ impl Clients {
             return Admission::Reject(Rejection::ClientUnknown { client: id });
         };
         if sequence == 0 {
-            return Admission::Reject(InvalidParameter::shape("request.sequence", ShapeRule::Empty).into());
+            return Admission::Reject(InvalidParameter::breaks("request.sequence", ValueRule::Empty).into());
         }
         if floor > sequence {
             return Admission::Reject(
-                InvalidParameter::shape("request.floor", ShapeRule::AboveSequence).into(),
+                InvalidParameter::breaks("request.floor", ValueRule::AboveOwnSequence).into(),
             );
         }
         if sequence < client.floor {
             let floor = client.floor;
-            return Admission::Reject(Rejection::RequestBelowFloor { sequence, floor });
+            return Admission::Reject(Rejection::SequenceTooOld { sequence, floor });
         }
         if let Some(result) = client.results.get(&sequence) {
             return Admission::Replay(result.clone());

@@ -10,8 +10,8 @@ use quorate_state::InvalidParameter;
 use quorate_types::ClientId;
 use quorate_types::limits::{CLIENT_RESULTS_MAX, CLIENTS_MAX};
 
-/// Why a command was rejected. Convert etcd and coordinator rejections with `From`, which maps an invalid
-/// parameter to [`Self::InvalidParameter`], the variant that a cached result decodes to.
+/// Why a command was rejected. Build it with `From`, not `Kv(..)` or `Coordinator(..)`: `From` unwraps their
+/// `InvalidParameter`, as decoding does, so a retry served from the result cache gets an equal value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum Rejection {
@@ -30,7 +30,7 @@ pub enum Rejection {
         "request {sequence} is below the floor {floor} that its client has acknowledged; its cached result \
          was discarded"
     )]
-    RequestBelowFloor { sequence: u64, floor: u64 }, // The client has acknowledged all results below `floor`.
+    SequenceTooOld { sequence: u64, floor: u64 }, // The client has acknowledged all results below `floor`.
     #[error(
         "the client has {CLIENT_RESULTS_MAX} unacknowledged results, which is the limit; nothing was \
          executed: raise the floor and send the request again"

@@ -8,25 +8,18 @@ use crate::rejection::Rejection;
 /// The result of a command, which is the same at every replica.
 pub type Outcome = Result<Reply, Rejection>;
 
-/// The result of an accepted command. Convert etcd and coordinator replies with `From`, which maps an expiry
-/// of leases to [`Self::LeasesExpired`], the variant that a cached result decodes to.
+/// The result of an accepted command. Build it with `From`, not with `Kv(..)` or `Coordinator(..)`. `From`
+/// turns both inner `LeasesExpired` variants into [`Self::LeasesExpired`], because all three have the same
+/// stored form, and a retried request, served from the result cache, must get a reply equal to the first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub enum Reply {
     Kv(KvReply),
     Coordinator(CoordinatorReply),
-    /// `count` is the number of leases that the command ended.
-    LeasesExpired {
-        count: u64,
-    },
+    LeasesExpired { count: u64 },
     ClientRegistered,
-    /// `count` is the number of clients that the command evicted.
-    ClientsEvicted {
-        count: u64,
-    },
-    FeatureLevelRaised {
-        level: u32,
-    },
+    ClientsEvicted { count: u64 },
+    FeatureLevelRaised { level: u32 },
 }
 
 impl From<KvReply> for Reply {

@@ -1,4 +1,4 @@
-//! The whole state as one value. Cloning is O(1), because the large parts are persistent maps.
+//! The whole replicated state as one value. Cloning is O(1), because the large parts are persistent maps.
 
 use quorate_coordinator::CoordinatorState;
 use quorate_kv::KvStore;
@@ -7,7 +7,6 @@ use quorate_types::Index;
 
 use crate::clients::Clients;
 
-/// The replicated state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     /// The coordinator's state. Its metadata also holds etcd's alarms and pending members.
@@ -18,7 +17,7 @@ pub(crate) struct State {
     /// The registered clients and their cached results.
     pub(crate) clients: Clients,
 
-    /// Index of the last entry; `None` before the first.
+    /// The index of the last applied log entry; `None` before the first.
     pub(crate) position: Option<Index>,
 }
 

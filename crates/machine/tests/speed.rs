@@ -50,14 +50,14 @@ fn schema() -> Schema {
     }
 }
 
-struct Log {
+struct Bench {
     machine: Machine,
     next: u64,
 }
 
-impl Log {
-    /// Applies entries and prints the mean time of each. With `publish`, takes and holds an image after each
-    /// entry, as a replica that publishes after every entry would.
+impl Bench {
+    /// Applies entries and prints the mean time of each. With `publish`, keeps an `Image` (a read-only view
+    /// of the state) after each entry, as a replica that publishes after every entry would.
     fn run(&mut self, name: &str, publish: bool, entries: Vec<Bytes>) {
         let mut image: Option<Image> = None;
         let count = entries.len();
@@ -101,7 +101,7 @@ fn time<T>(name: &str, count: usize, mut run: impl FnMut(usize) -> T) {
 #[test]
 #[ignore = "a measurement; run it in release"]
 fn catalog_session_and_snapshot_costs() {
-    let mut log = Log {
+    let mut bench = Bench {
         machine: Machine::genesis(),
         next: 0,
     };
@@ -113,29 +113,29 @@ fn catalog_session_and_snapshot_costs() {
             ..CreatePartition::default()
         })
     };
-    log.run(
+    bench.run(
         "create collection, 0 to 40,000",
         false,
         entries(40_000, collection),
     );
-    log.run(
+    bench.run(
         "create partition, 80,000 objects",
         false,
         entries(5_000, partition),
     );
-    println!("{:?}", log.machine.image().counts());
+    println!("{:?}", bench.machine.image().counts());
 
-    log.run(
+    bench.run(
         "create collection",
         false,
         entries(5_000, |n| collection(100_000 + n)),
     );
-    log.run(
+    bench.run(
         "create collection, image after each",
         true,
         entries(9_000, |n| collection(200_000 + n)),
     );
-    log.run(
+    bench.run(
         "create partition, image after each",
         true,
         entries(5_000, |n| partition(100_000 + n)),
@@ -147,7 +147,7 @@ fn catalog_session_and_snapshot_costs() {
             ..AlterCollection::default()
         })
     };
-    log.run("alter collection, image after each", true, entries(10_000, alter));
+    bench.run("alter collection, image after each", true, entries(10_000, alter));
     let session = |n: u64| {
         Command::from(OpenSession {
             worker: Worker {
@@ -161,24 +161,24 @@ fn catalog_session_and_snapshot_costs() {
             ttl_ms: 10_000,
         })
     };
-    log.run("open session, image after each", true, entries(10_000, session));
+    bench.run("open session, image after each", true, entries(10_000, session));
     let ids = |_| Command::from(AllocId { count: 10 });
-    log.run("allocate ids", false, entries(100_000, ids));
+    bench.run("allocate ids", false, entries(100_000, ids));
     let register = Command::RegisterClient { client: CLIENT };
-    log.run("register client", false, vec![register.encode(0, None)]);
-    log.run(
+    bench.run("register client", false, vec![register.encode(0, None)]);
+    bench.run(
         "allocate ids, request id",
         false,
         with_request_ids(100_000, 1, ids),
     );
-    log.run(
+    bench.run(
         "create collection, request id, image after each",
         true,
         with_request_ids(300, 300_000, collection),
     );
 
-    let image = log.machine.image();
-    time("image", 100_000, |_| log.machine.image());
+    let image = bench.machine.image();
+    time("image", 100_000, |_| bench.machine.image());
     time("digest", 100_000, |_| image.digest());
     time("describe collection", 10_000, |n| {
         image
@@ -209,7 +209,7 @@ fn catalog_session_and_snapshot_costs() {
 #[test]
 #[ignore = "a measurement; run it in release"]
 fn largest_command_costs() {
-    let mut log = Log {
+    let mut bench = Bench {
         machine: Machine::genesis(),
         next: 0,
     };
@@ -227,11 +227,10 @@ fn largest_command_costs() {
         })
     };
     let both = |n: u64| if n.is_multiple_of(2) { keyed() } else { drop() };
-    log.run("create or drop 4,096 partitions at once", true, entries(20, both));
+    bench.run("create or drop 4,096 partitions at once", true, entries(20, both));
 }
 
-/// The resident memory of this process, in bytes.
-fn resident() -> u64 {
+fn resident_bytes() -> u64 {
     let statm = fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
     pages * 4096
@@ -257,15 +256,15 @@ fn binlogs(id: u64, rows: u64) -> Vec<Binlog> {
 #[ignore = "a measurement; run it in release"]
 fn segment_costs() {
     const FAN_OUT: u64 = 256;
-    let mut log = Log {
+    let mut bench = Bench {
         machine: Machine::genesis(),
         next: 0,
     };
     let (collection, shard) = (CollectionId(2), 0);
     let mut run = |name: &str, stamp, commands: Vec<Command>| {
         let entries = commands.iter().map(|command| command.encode(stamp, None));
-        log.run(name, false, entries.collect());
-        log.machine.image()
+        bench.run(name, false, entries.collect());
+        bench.machine.image()
     };
     let worker = Worker {
         kind: WorkerKind::DataNode,
@@ -289,7 +288,7 @@ fn segment_costs() {
     let assign = || Command::from(DataCommand::AssignSegment { wanted: vec![wanted] });
     let level = FEATURE_LEVEL_MAX;
     let image = run(
-        "a collection and its data node",
+        "set up a collection and its data node",
         1,
         vec![
             Command::RaiseFeatureLevel { level },
@@ -329,12 +328,12 @@ fn segment_costs() {
         ],
     );
 
-    // Each segment is split into many, until there are enough.
+    // Compactions split each segment into `FAN_OUT` segments, to create many segments quickly.
     let ids = first.0 + 1..;
     let mut ids = ids.map(SegmentId);
     let mut split = vec![(first, 1u32, u64::MAX >> 8)];
     // Earlier rounds have allocated the working memory, so the last round measures only the segments.
-    let mut each = 0;
+    let mut segment_bytes = 0;
     for segments in [1, FAN_OUT as usize, 384, 384] {
         let mut next = Vec::new();
         let compact = |(id, version, rows): (SegmentId, u32, u64)| {
@@ -351,9 +350,9 @@ fn segment_costs() {
             }))
         };
         let commands = split.drain(..segments).map(compact).collect();
-        let before = resident();
+        let before = resident_bytes();
         run("compaction of one segment into 256", 9_000, commands);
-        each = resident().saturating_sub(before) / next.len() as u64;
+        segment_bytes = resident_bytes().saturating_sub(before) / next.len() as u64;
         split.append(&mut next);
     }
     let image = run(
@@ -363,7 +362,7 @@ fn segment_costs() {
     );
     let (size, counts) = (image.data_size(collection, None).unwrap(), image.counts());
     println!(
-        "{} segments use {each} bytes each, including watch history; the stored row is {} bytes",
+        "{} segments use {segment_bytes} bytes each, including watch history; the stored row is {} bytes",
         size.segments,
         counts.row_bytes / size.segments
     );
@@ -375,7 +374,7 @@ fn segment_costs() {
         states: vec![SegmentState::Growing],
         ..SegmentFilter::default()
     };
-    time("the growing segments among all", 1_000, |_| {
+    time("list only the growing segments", 1_000, |_| {
         image.list_segments(collection, &open, &PageRequest::default())
     });
     drop(image);

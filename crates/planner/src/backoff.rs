@@ -7,10 +7,9 @@ use quorate_types::LogTime;
 
 use crate::profile::Utilization;
 
-/// The delay after a search that found nothing.
 const BACKOFF_MS: u64 = 1_000;
-/// The longest delay, reached after many searches that saw the same extremes. A change that does not affect
-/// the extremes waits at most this long.
+/// The longest delay, reached after many searches that saw the same [`Extremes`]. A state change that does
+/// not affect them waits at most this long.
 const BACKOFF_MS_MAX: u64 = 32_000;
 
 /// The lowest and highest utilization, for each kind of assignment that is unbalanced.
@@ -25,7 +24,7 @@ pub(crate) struct BalanceBackoff {
     seen: Extremes,
     /// The delay while the extremes stay the same.
     delay_ms: u64,
-    /// When the delay ends, if a search is waiting for that.
+    /// When the delay ends; `None` unless a search is being delayed.
     pub(crate) due: Option<LogTime>,
 }
 
@@ -75,6 +74,6 @@ mod tests {
             "changed extremes shorten the delay"
         );
         assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS_MAX), &Extremes::new()));
-        assert_eq!(backoff.due, None, "there is nothing to wait for");
+        assert_eq!(backoff.due, None, "a balanced cluster schedules no search");
     }
 }

@@ -1,12 +1,13 @@
 //! Moves assignments from more to less utilized workers.
 //!
-//! Utilization is the weight of a worker's assignments of one kind divided by its capacity. A move needs a
-//! difference of at least a tenth, and must not leave the source less utilized than the target, so no move is
-//! ever undone. A move never makes the channels of one collection less spread out.
+//! Utilization is the weight of a worker's assignments of one kind divided by its capacity. A move needs the
+//! two utilizations to differ by more than 10% of the higher one, and must not leave the source less utilized
+//! than the target, so no move is ever undone. A move never concentrates a collection's channels on fewer
+//! workers.
 //!
-//! Only a few moves to one worker are in flight at once. A kind of work is not balanced while items of that
-//! kind are being placed. Nothing moves while balancing is paused, and a manually moved assignment is pinned
-//! for a fixed time. Index tasks are not balanced, because they finish by themselves.
+//! Only a few moves to one worker are in flight at once. Rebalancing skips a kind of work while unassigned
+//! items of that kind are being assigned. Nothing moves while balancing is paused, and a manually moved
+//! assignment is pinned for a fixed time. Index tasks are never moved, because they finish by themselves.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,9 @@ use crate::context::Context;
 use crate::profile::Utilization;
 use crate::state::PlannerState;
 
-/// Two workers are balanced if their utilizations differ by at most the higher one divided by this.
+/// Two workers are balanced if their utilizations differ by at most `higher / TOLERANCE_DIVISOR`.
 const TOLERANCE_DIVISOR: u64 = 10;
-/// A search tries to move assignments off this many of the most utilized workers.
+/// One rebalancing search tries to move assignments off this many of the most utilized workers.
 const SOURCES_MAX: usize = 3;
 
 pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
@@ -50,7 +51,6 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     }
 }
 
-/// Whether two utilizations differ by enough to consider a move.
 pub(crate) fn is_uneven(high: Utilization, low: Utilization) -> bool {
     high.0.saturating_sub(low.0) > high.0 / TOLERANCE_DIVISOR
 }
@@ -70,7 +70,7 @@ pub(crate) fn is_worth_moving(
         && context.keeps_channels_spread(work, from, to)
 }
 
-/// Plans the worthwhile moves of one kind. Returns false if the search finished without finding any.
+/// Plans the worthwhile moves of one kind. Returns true if it found a move or stopped early at a limit.
 fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
     let image = context.image;
     let mut arriving: BTreeMap<WorkerId, usize> = BTreeMap::new();
@@ -83,7 +83,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
     for from in fullest {
         let worker = context.pool.live[from].id;
         let assignments = image.assignments_of_kind(worker, kind, None);
-        for assignment in assignments.take(context.limits.balance_scans) {
+        for assignment in assignments.take(context.limits.balance_scan_max) {
             let work = assignment.work;
             if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
                 return true;
@@ -99,7 +99,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
                 context.wake_at(work_state.stays_until);
                 continue;
             }
-            let Some(to) = context.choose(work, 0) else {
+            let Some(to) = context.choose(work, /* failures */ 0) else {
                 continue;
             };
             if !is_worth_moving(context, work, from, to, work_state.weight) {
@@ -107,7 +107,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
             }
             found = true;
             let arriving = arriving.entry(context.pool.live[to].id).or_default();
-            if *arriving < context.limits.per_worker {
+            if *arriving < context.limits.moves_per_worker {
                 *arriving += 1;
                 context.start_move(state, work, worker, to, work_state.weight);
             }
@@ -141,16 +141,16 @@ mod tests {
             for collection in 0..*channels {
                 world.create(&format!("c{collection}"), 1);
             }
-            world.settle();
+            world.run_until_idle();
             joining.iter().for_each(|name| world.join(name, "", &[]));
-            world.settle();
+            world.run_until_idle();
             assert_eq!(
                 world.assignments_per_worker(WorkKind::DataChannel),
                 *want,
                 "{name}"
             );
             world.now_ms += 10_000;
-            assert_eq!(world.settle(), 0, "{name}: no moves remain once balanced");
+            assert_eq!(world.run_until_idle(), 0, "{name}: no moves remain once balanced");
         }
     }
 
@@ -174,19 +174,19 @@ mod tests {
     }
 
     #[test]
-    fn no_search_is_overdue_once_the_load_is_balanced() {
+    fn backoff_deadline_is_not_left_in_the_past_once_balanced() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         world.join("d2", "", &[]);
         for collection in 0..3 {
             world.create(&format!("c{collection}"), 1);
         }
-        // Three assignments cannot be balanced on two workers, so the next run falls into the backoff.
-        world.settle();
+        // Three assignments cannot be balanced on two workers, so the next run is skipped by the backoff.
+        world.run_until_idle();
         assert_eq!(world.run(), 0);
         assert!(world.state.balance.due.is_some());
         world.create("c3", 1);
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
         world.now_ms += 10_000;
         let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
@@ -196,15 +196,15 @@ mod tests {
     #[test]
     fn moves_to_one_worker_are_limited() {
         let mut world = World::new();
-        world.limits.per_worker = 2;
+        world.limits.moves_per_worker = 2;
         world.join("d1", "", &[]);
         for collection in 0..12 {
             world.create(&format!("c{collection}"), 1);
         }
-        world.settle();
+        world.run_until_idle();
         world.join("d2", "", &[]);
         assert_eq!([world.run(), world.run()], [2, 0]);
-        world.report();
+        world.confirm_assignments();
         assert_eq!(world.run(), 2);
     }
 
@@ -218,16 +218,16 @@ mod tests {
                 shard: 0,
             })
             .collect();
-        world.settle();
+        world.run_until_idle();
         world.join("d2", "", &[]);
         let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
         for work in works {
             world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
         }
-        assert_eq!(world.settle(), 0);
+        assert_eq!(world.run_until_idle(), 0);
         assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d2:4");
         world.now_ms += MANUAL_MOVE_PIN_MS;
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d1:2 d2:2");
     }
 
@@ -238,12 +238,12 @@ mod tests {
         for collection in 0..4 {
             world.create(&format!("c{collection}"), 1);
         }
-        world.settle();
+        world.run_until_idle();
         let pause = |paused| Command::from(QueryCommand::PauseBalance { paused });
         world.apply(&pause(true));
         world.join("d2", "", &[]);
-        assert_eq!(world.settle(), 0);
+        assert_eq!(world.run_until_idle(), 0);
         world.apply(&pause(false));
-        assert_eq!(world.settle(), 2);
+        assert_eq!(world.run_until_idle(), 2);
     }
 }

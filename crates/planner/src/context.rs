@@ -27,12 +27,12 @@ pub(crate) struct Context<'a> {
     pub(crate) due: Option<LogTime>,
     /// Each worker (by index) that still serves a replica to which it no longer belongs, with the collection.
     pub(crate) misplaced: Vec<(usize, CollectionId)>,
-    /// The kinds of assignment that this plan places.
+    /// The kinds of assignment for which this plan assigns unassigned items.
     pub(crate) placed: Vec<WorkKind>,
     /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
     splits: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
-    split_count: usize,
+    split_count: usize, // The number of collections whose workers this run has divided among replicas.
     /// The indexes of the workers that have channels of each collection or replica.
     channel_workers: BTreeMap<(WorkKind, CollectionId, u64), Vec<usize>>,
 }
@@ -45,7 +45,7 @@ pub(crate) enum ReplicaSplit {
     Single(Option<String>),
     /// There are several replicas. Holds the role of each worker, by worker index.
     Multiple(Vec<ReplicaRole>),
-    /// This run has divided the workers for as many collections as it may; the next run continues.
+    /// This run has reached `Limits::splits`, so a later run divides the workers for this collection.
     Deferred,
 }
 
@@ -101,7 +101,6 @@ impl<'a> Context<'a> {
         has_capacity
     }
 
-    /// Gives an assignment to the worker with index `to`.
     pub(crate) fn assign(&mut self, work: Work, from: Option<WorkerId>, to: usize, weight: u64) {
         let kind = work.kind();
         let before = from.and_then(|from| self.pool.find(from));
@@ -132,7 +131,6 @@ impl<'a> Context<'a> {
         state.in_flight.insert(work, InFlightMove { from, to, weight });
     }
 
-    /// Returns which workers belong to which replica of a collection.
     pub(crate) fn split(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
         if let Some(split) = self.splits.get(&collection) {
             return Rc::clone(split);
@@ -144,7 +142,6 @@ impl<'a> Context<'a> {
         split
     }
 
-    /// Whether this run has split the workers for as many collections as it may.
     pub(crate) fn is_split_limit_reached(&self) -> bool {
         self.split_count >= self.limits.splits
     }
@@ -262,6 +259,7 @@ impl<'a> Context<'a> {
     }
 }
 
+/// The key that the channels of one collection or replica share. `scope` is the replica id, or 0 if none.
 fn channel_group(work: Work) -> (WorkKind, CollectionId, u64) {
     let (collection, scope, _) = work.parts();
     (work.kind(), collection, scope)

@@ -1,7 +1,7 @@
 //! Moves assignments off draining workers.
 //!
-//! A worker keeps serving an assignment until its successor has it. Index tasks are not moved: a draining
-//! worker finishes those it has and gets no new ones.
+//! A worker keeps serving an assignment until the next worker takes over. Index tasks are not moved: a
+//! draining worker finishes those it has and gets no new ones.
 
 use quorate_coordinator::{Assignment, WorkKind};
 
@@ -22,8 +22,8 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
         let movable = WorkKind::ALL.iter().filter(|kind| **kind != WorkKind::IndexTask);
         let assignments = movable.flat_map(|kind| image.assignments_of_kind(worker, *kind, None));
         for assignment in assignments.take(SCAN_MAX) {
-            let (collection, scope, _) = assignment.work.parts();
-            let group = (assignment.work.kind(), collection, scope);
+            let (collection, replica, _) = assignment.work.parts();
+            let group = (assignment.work.kind(), collection, replica);
             if unplaceable == Some(group) {
                 continue;
             }
@@ -40,7 +40,6 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
 pub(crate) enum MoveOutcome {
     /// A move of the assignment was started or is already in flight, or the assignment must not be moved.
     Handled,
-    /// No worker can take it.
     NoWorker,
     /// The limit on moves in flight, or on moves in this plan, is reached.
     LimitReached,
@@ -110,9 +109,9 @@ mod tests {
             for collection in 0..12 {
                 world.create(&format!("c{collection}"), 1);
             }
-            world.settle();
+            world.run_until_idle();
             drained.iter().for_each(|name| world.drain(name));
-            world.settle();
+            world.run_until_idle();
             assert_eq!(
                 world.assignments_per_worker(WorkKind::DataChannel),
                 *want,
@@ -129,14 +128,14 @@ mod tests {
         for collection in 0..12 {
             world.create(&format!("c{collection}"), 1);
         }
-        world.settle();
+        world.run_until_idle();
         world.join("d2", "", &[]);
         world.drain("d1");
         let mut moves = Vec::new();
         for _ in 0..3 {
             moves.push(world.run());
             assert_eq!(world.run(), 0, "the moves are still in flight");
-            world.report();
+            world.confirm_assignments();
         }
         assert_eq!(moves, [5, 5, 2]);
         // A new leader has no record of the moves, but does not repeat them.

@@ -22,7 +22,6 @@ pub(crate) struct World {
     pub(crate) now_ms: u64,
     pub(crate) state: PlannerState,
     pub(crate) limits: Limits,
-    /// Ids of the workers, by name.
     pub(crate) ids: BTreeMap<String, WorkerId>,
     /// The size of the rows that are written from now on.
     pub(crate) row_bytes: u64,
@@ -41,7 +40,7 @@ impl World {
         };
         let level = quorate_state::feature::FEATURE_LEVEL_MAX;
         world.apply(&Command::RaiseFeatureLevel { level });
-        world.settle();
+        world.run_until_idle();
         world
     }
 
@@ -91,8 +90,7 @@ impl World {
         self.ids.insert(name.to_owned(), id);
     }
 
-    /// Ends a worker's session.
-    pub(crate) fn leave(&mut self, name: &str) {
+    pub(crate) fn end_session(&mut self, name: &str) {
         let worker = self.image().worker(self.ids[name]).expect("the worker exists");
         let session = worker.session.expect("the session is live");
         let epoch = self.image().session(session).expect("the session is live").epoch;
@@ -117,7 +115,7 @@ impl World {
 
     /// The replica of a collection that each query node serves, as `q1:a q2:b`. Letters follow the order of
     /// the replica ids.
-    pub(crate) fn served(&self, collection: CollectionId) -> String {
+    pub(crate) fn node_replicas(&self, collection: CollectionId) -> String {
         let image = self.image();
         let load = image.load(collection).expect("the collection is loaded");
         let letter = |replica| {
@@ -157,14 +155,13 @@ impl World {
 
     /// Writes and flushes a segment of `rows` rows on a collection's first channel.
     pub(crate) fn flush(&mut self, collection: CollectionId, rows: u64) -> SegmentId {
-        let segment = self.grow(collection);
+        let segment = self.growing_segment(collection);
         self.seal(collection, segment);
         self.save(collection, segment, SegmentState::Flushed, rows);
         segment
     }
 
-    /// Returns a growing segment of a collection's first channel.
-    pub(crate) fn grow(&mut self, collection: CollectionId) -> SegmentId {
+    pub(crate) fn growing_segment(&mut self, collection: CollectionId) -> SegmentId {
         let image = self.image();
         let name = image
             .describe_collection_by_id(collection)
@@ -185,7 +182,6 @@ impl World {
         assigned[0].segment
     }
 
-    /// Seals a segment, so that it takes no more rows.
     pub(crate) fn seal(&mut self, collection: CollectionId, segment: SegmentId) {
         let segments = vec![segment];
         self.apply(&Command::from(DataCommand::Flush { collection, segments }));
@@ -255,8 +251,9 @@ impl World {
         plan.moves
     }
 
-    /// Makes every live worker report each of its assignments as held or released, as the cluster asked.
-    pub(crate) fn report(&mut self) {
+    /// Makes every live worker report each of its assignments as held or released, whichever the assignment
+    /// asks for.
+    pub(crate) fn confirm_assignments(&mut self) {
         for worker in self.image().workers().collect::<Vec<_>>() {
             let Some(session) = worker.session else { continue };
             let image = self.image();
@@ -281,12 +278,12 @@ impl World {
     }
 
     /// Plans and reports until nothing changes. Returns the number of moves.
-    pub(crate) fn settle(&mut self) -> usize {
+    pub(crate) fn run_until_idle(&mut self) -> usize {
         let mut moves = 0;
         for _ in 0..1_000 {
             let before = self.image().revision();
             moves += self.run();
-            self.report();
+            self.confirm_assignments();
             if self.image().revision() == before {
                 return moves;
             }

@@ -2,9 +2,10 @@
 //! why.
 //!
 //! [`plan`] is a pure function of the replicated state, a time and a [`PlannerState`]. It only returns
-//! commands. Each move names the holder that the planner saw, so the state machine rejects a move that is out
-//! of date. A new leader starts with an empty [`PlannerState`] and reaches the same placement. When workers
-//! are scarce, assignments are placed by priority, and then by how long they have waited.
+//! commands. Each move names the worker that had the assignment when the planner ran, so the state machine
+//! rejects a move that is out of date. A new leader starts with an empty [`PlannerState`] and reaches the
+//! same placement. When workers are scarce, assignments are placed by priority, and then by how long they
+//! have waited.
 //!
 //! A run reads every worker, the unassigned work items (up to the [`Limits`]) and its own moves in flight. It
 //! never scans all assignments.

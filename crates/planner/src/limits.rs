@@ -17,10 +17,10 @@ pub struct Limits {
     pub splits: usize,
     /// The maximum number of moves in flight between live workers.
     pub in_flight: usize,
-    /// The number of moves in flight to one worker beyond which the balancer starts no more.
-    pub per_worker: usize,
+    /// The balancer starts no move to a worker that already has this many moves in flight to it.
+    pub moves_per_worker: usize,
     /// How many assignments of one worker the balancer examines before it tries the next worker.
-    pub balance_scans: usize,
+    pub balance_scan_max: usize,
 }
 
 impl Default for Limits {
@@ -33,8 +33,8 @@ impl Default for Limits {
             scanned: 16_384,
             splits: 512,
             in_flight: 256,
-            per_worker: 16,
-            balance_scans: 256,
+            moves_per_worker: 16,
+            balance_scan_max: 256,
         }
     }
 }

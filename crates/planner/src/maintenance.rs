@@ -27,8 +27,8 @@ pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
     batch
 }
 
-/// Advances each background job by a few steps. The steps can be in flight together, because each continues
-/// where the previous one stopped.
+/// Advances each background job (a large change, such as dropping all segments of a collection) by a few
+/// steps. The steps can be in flight together, because each continues where the previous one stopped.
 pub(crate) fn step(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
     let jobs: Vec<_> = context.image.jobs().take(context.limits.steps).collect();
     let all = jobs.iter().copied().cycle();
@@ -76,8 +76,8 @@ mod tests {
         let mut world = World::new();
         world.join("d1", "", &[]);
         let collection = world.create("a", 1);
-        world.settle();
-        let segment = world.grow(collection);
+        world.run_until_idle();
+        let segment = world.growing_segment(collection);
         let state = |world: &World| {
             let segment = world.image().segment(collection, segment);
             segment.map(|segment| segment.state)
@@ -98,8 +98,8 @@ mod tests {
         for collection in 0..600 {
             world.create(&format!("c{collection}"), 1);
         }
-        world.settle();
-        world.leave("d1");
+        world.run_until_idle();
+        world.end_session("d1");
         let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
         assert_eq!(
             plan.commands.len(),
@@ -107,7 +107,7 @@ mod tests {
             "600 assignments need two reclaim commands"
         );
         world.join("d2", "", &[]);
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.assignments_per_worker(WorkKind::DataChannel), "d2:600");
         assert!(
             world.image().worker(world.ids["d1"]).is_none(),

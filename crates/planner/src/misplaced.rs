@@ -1,4 +1,4 @@
-//! Moves assignments off workers that now belong to another replica or resource group.
+//! Moves assignments off query nodes that serve one replica but now belong to another replica or group.
 
 use quorate_coordinator::WorkKind;
 
@@ -37,12 +37,12 @@ mod tests {
         world.join("q2", "", &[]);
         let collection = world.create("a", 4);
         world.load("a", 1, &[]);
-        world.settle();
-        assert_eq!(world.served(collection), "q1:a q2:a");
+        world.run_until_idle();
+        assert_eq!(world.node_replicas(collection), "q1:a q2:a");
         world.load("a", 2, &[]);
-        world.settle();
+        world.run_until_idle();
         assert_eq!(
-            world.served(collection),
+            world.node_replicas(collection),
             "q1:a q2:b",
             "q2 serves the second replica, b"
         );

@@ -9,7 +9,6 @@ use quorate_coordinator::{CollectionId, WorkKind};
 use crate::context::Context;
 use crate::state::PlannerState;
 
-/// Assigns the unassigned work items of one kind.
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
     let image = context.image;
     let mut last = state.placement_cursors.remove(&kind);
@@ -28,9 +27,9 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             context.wake_at(item.free_at);
             continue;
         }
-        let (collection, scope, _) = item.work.parts();
+        let (collection, replica, _) = item.work.parts();
         let is_per_replica = matches!(kind, WorkKind::QueryChannel | WorkKind::QuerySegment);
-        if is_per_replica && unplaceable.contains(&(collection, scope)) {
+        if is_per_replica && unplaceable.contains(&(collection, replica)) {
             continue;
         }
         let Some(work_state) = image.work_state(item.work) else {
@@ -44,7 +43,7 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
                 }
             }
             None if is_per_replica => {
-                unplaceable.insert((collection, scope));
+                unplaceable.insert((collection, replica));
             }
             // No worker can accept this item, so no worker can accept other items of its kind.
             None => return,
@@ -190,13 +189,13 @@ mod tests {
                 .describe_collection_by_id(collection)
                 .expect("the collection exists");
             world.load(&created.name, *replicas, &[]);
-            world.settle();
-            assert_eq!(world.served(collection), *want, "{name}");
+            world.run_until_idle();
+            assert_eq!(world.node_replicas(collection), *want, "{name}");
         }
     }
 
     #[test]
-    fn a_replica_is_served_by_its_group() {
+    fn a_replica_is_served_only_by_workers_in_its_resource_group() {
         let mut world = World::new();
         world.join("q1", "", &[]);
         world.join("q2", "", &[]);
@@ -204,21 +203,21 @@ mod tests {
         world.apply(&Command::from(QueryCommand::CreateResourceGroup { name }));
         let collection = world.create("a", 2);
         world.load("a", 1, &["west"]);
-        world.settle();
-        assert_eq!(world.served(collection), "", "no worker is in the group");
+        world.run_until_idle();
+        assert_eq!(world.node_replicas(collection), "", "no worker is in the group");
         let transfer = |node: &str, group: &str| {
             let (node, resource_group) = (node.to_owned(), group.to_owned());
             Command::from(QueryCommand::TransferNode(TransferNode { node, resource_group }))
         };
         world.apply(&transfer("q2", "west"));
-        world.settle();
-        assert_eq!(world.served(collection), "q2:a");
+        world.run_until_idle();
+        assert_eq!(world.node_replicas(collection), "q2:a");
         world.apply(&transfer("q1", "west"));
         world.apply(&transfer("q2", ""));
         world.now_ms += 1_000;
-        world.settle();
+        world.run_until_idle();
         assert_eq!(
-            world.served(collection),
+            world.node_replicas(collection),
             "q1:a",
             "the replica moves to the group's new worker"
         );

@@ -1,13 +1,11 @@
 //! A worker's name, zone and capacity, and its utilization of that capacity.
 //!
-//! Capacity is `memory_mb`, or `slots` for index tasks. The defaults are [`MEMORY_MB`] and [`SLOTS`].
+//! Capacity is `memory_mb`, or for index tasks `slots`: the number of tasks that can run at once.
 
 use quorate_coordinator::{LeaseId, Session, WorkKind};
 
-/// The capacity of a worker that does not report its memory.
-const MEMORY_MB: u64 = 16_384;
-/// The number of concurrent index tasks of a worker that does not report its slots.
-const SLOTS: u64 = 1;
+const DEFAULT_MEMORY_MB: u64 = 16_384;
+const DEFAULT_SLOTS: u64 = 1;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WorkerProfile {
@@ -19,15 +17,15 @@ pub(crate) struct WorkerProfile {
 }
 
 impl WorkerProfile {
-    pub(crate) fn of(session: Session) -> Self {
+    pub(crate) fn new(session: Session) -> Self {
         let capacity = |unit, default| match session.worker.capacity.get(unit) {
             None | Some(0) => default,
             Some(&size) => size,
         };
         Self {
             session: session.id,
-            memory_mb: capacity("memory_mb", MEMORY_MB),
-            slots: capacity("slots", SLOTS),
+            memory_mb: capacity("memory_mb", DEFAULT_MEMORY_MB),
+            slots: capacity("slots", DEFAULT_SLOTS),
             name: session.worker.name,
             zone: session.worker.zone,
         }
@@ -46,7 +44,7 @@ impl WorkerProfile {
 pub(crate) struct Utilization(pub(crate) u64);
 
 impl Utilization {
-    pub(crate) fn of(weight: u64, size: u64) -> Self {
+    pub(crate) fn new(weight: u64, size: u64) -> Self {
         let utilization = (u128::from(weight) << 32) / u128::from(size);
         Self(u64::try_from(utilization).unwrap_or(u64::MAX))
     }

@@ -1,4 +1,4 @@
-//! Splits the query nodes among the replicas of one collection.
+//! Splits the query nodes (workers) among the replicas of one collection.
 //!
 //! No worker serves two replicas of a collection, because its failure would affect both. Each replica gets
 //! its share of the workers before anything is assigned, so the first replica cannot take them all. With at
@@ -12,9 +12,8 @@ use quorate_coordinator::QueryReplicaId;
 /// A worker that may serve a replica of the collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate<'a> {
-    /// The worker's zone; may be empty.
     pub(crate) zone: &'a str,
-    /// The replica of which the worker has assignments.
+    /// The replica that the worker currently serves, if any.
     pub(crate) serves: Option<QueryReplicaId>,
 }
 
@@ -113,7 +112,7 @@ impl Allocation {
     }
 
     /// Moves workers from the largest replica to each replica with less than half of its share. Prefers
-    /// workers that have no assignments of the collection yet, and then the newest.
+    /// workers that have no assignments of the collection yet, then the last (newest) in `candidates`.
     fn rebalance(&mut self, candidates: &[Candidate<'_>]) {
         let share = candidates.len() / self.counts.len();
         loop {
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_are_divided() {
+    fn workers_are_split_among_replicas() {
         let cases: &[(&str, &str, u64, &str)] = &[
             ("no workers", "", 2, ""),
             ("no replicas", "_- _-", 0, "- -"),

@@ -14,7 +14,7 @@ impl World {
         let mut world = Self::new();
         world.join("d1", "", &[]);
         let collection = world.create("a", 1);
-        world.settle();
+        world.run_until_idle();
         world.join_all(workers);
         (world, collection)
     }
@@ -68,7 +68,7 @@ fn index_nodes_build_as_many_at_once_as_they_have_slots() {
         for _ in 0..*segments {
             world.flush(collection, 5_000);
         }
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.assignments_per_worker(WorkKind::IndexTask), *want, "{name}");
     }
 }
@@ -81,13 +81,13 @@ fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
         world.flush(collection, 5_000);
     }
     let mut tasks_per_node = Vec::new();
-    world.settle();
+    world.run_until_idle();
     world.drain("i2");
-    world.settle();
+    world.run_until_idle();
     tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
     for done in ["i2", "i1", "i1"] {
         world.report_all_built(done);
-        world.settle();
+        world.run_until_idle();
         tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
     }
     assert_eq!(tasks_per_node, ["i1:2 i2:2", "i1:2", "i1:2", "i1:1"]);
@@ -146,16 +146,16 @@ fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
         for rows in *segments {
             world.flush(collection, *rows);
         }
-        world.settle();
+        world.run_until_idle();
         world.join_all(joining);
-        world.settle();
+        world.run_until_idle();
         assert_eq!(
             world.assignments_per_worker(WorkKind::QuerySegment),
             *want,
             "{name}"
         );
         world.now_ms += 10_000;
-        assert_eq!(world.settle(), 0, "{name}: no moves remain once balanced");
+        assert_eq!(world.run_until_idle(), 0, "{name}: no moves remain once balanced");
     }
 }
 
@@ -167,8 +167,8 @@ fn a_segment_of_large_rows_outweighs_others_with_the_same_row_count() {
         world.row_bytes = row_bytes;
         world.flush(collection, 1_000);
     }
-    world.settle();
+    world.run_until_idle();
     world.join_all(&[("q2", 8)]);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.assignments_per_worker(WorkKind::QuerySegment), "q1:1 q2:3");
 }

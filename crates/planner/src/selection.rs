@@ -16,16 +16,13 @@ const TRIED_MAX: usize = 4;
 /// Why a worker of the right kind is not eligible for an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Obstacle {
-    /// The worker is draining.
     Draining,
-    /// All its slots for index tasks are in use.
-    NoSlot,
+    NoFreeSlot,
     /// It has assignments of another replica.
     Serves(QueryReplicaId),
     /// It belongs to another replica.
     ReservedFor(QueryReplicaId),
-    /// It is in another resource group.
-    Group,
+    OtherGroup,
     /// This run has not yet divided the workers among the collection's replicas.
     Deferred,
 }
@@ -66,13 +63,15 @@ impl Context<'_> {
         let replica = match work {
             Work::DataChannel { .. } => return None,
             Work::IndexTask { .. } => {
-                return (worker.count(work.kind()) >= worker.profile.slots).then_some(Obstacle::NoSlot);
+                return (worker.count(work.kind()) >= worker.profile.slots).then_some(Obstacle::NoFreeSlot);
             }
             Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica,
         };
         let is_other_replica = |id: &QueryReplicaId| *id != replica;
         match split {
-            ReplicaSplit::Single(Some(group)) if !self.is_in_group(index, group) => Some(Obstacle::Group),
+            ReplicaSplit::Single(Some(group)) if !self.is_in_group(index, group) => {
+                Some(Obstacle::OtherGroup)
+            }
             ReplicaSplit::Single(_) => {
                 let served = self.image.replica_at(worker.id, work.collection());
                 served.filter(is_other_replica).map(Obstacle::Serves)
@@ -81,7 +80,7 @@ impl Context<'_> {
                 let ReplicaRole { replica, serves } = roles[index];
                 match (serves.filter(is_other_replica), replica) {
                     (Some(serves), _) => Some(Obstacle::Serves(serves)),
-                    (None, None) => Some(Obstacle::Group),
+                    (None, None) => Some(Obstacle::OtherGroup),
                     (None, Some(replica)) => {
                         Some(replica).filter(is_other_replica).map(Obstacle::ReservedFor)
                     }

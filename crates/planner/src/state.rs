@@ -21,7 +21,6 @@ const COOLDOWN_MS: u64 = 2_000;
 pub struct PlannerState {
     /// The name, zone and capacity that each worker reported when it opened its current session.
     pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
-    /// The moves between live workers that the planner is tracking.
     pub(crate) in_flight: BTreeMap<Work, InFlightMove>,
     /// Assignments whose move failed, and when they may move again.
     cooldowns: BTreeMap<Work, LogTime>,
@@ -32,11 +31,9 @@ pub struct PlannerState {
     pub(crate) group_scan_cursor: CollectionId,
     pub(crate) group_scan_at: LogTime,
     pub(crate) segment_scan_at: LogTime,
-    /// When the balancer searches again.
     pub(crate) balance: BalanceBackoff,
 }
 
-/// An assignment that is moving between two live workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct InFlightMove {
     pub(crate) from: WorkerId,
@@ -53,8 +50,8 @@ impl PlannerState {
             let Some(work_state) = image.work_state(*work) else {
                 return false;
             };
-            // The move is in flight until the previous holder has released the assignment, which counts for
-            // both workers until then.
+            // The move is in flight until the previous holder has released the assignment, because until then
+            // it counts in the load of both workers.
             if work_state.next == Some(moving.to) || work_state.former == Some(moving.from) {
                 return true;
             }
@@ -66,7 +63,6 @@ impl PlannerState {
         });
     }
 
-    /// Whether an assignment must be left where it is for now.
     pub(crate) fn is_moving_or_cooling_down(&self, work: Work) -> bool {
         self.in_flight.contains_key(&work) || self.cooldowns.contains_key(&work)
     }

@@ -52,12 +52,12 @@ impl LiveWorker {
 
     pub(crate) fn utilization(&self, kind: WorkKind) -> Utilization {
         let weight = self.loads.get(&kind).map_or(0, |load| load.weight);
-        Utilization::of(weight, self.profile.size(kind))
+        Utilization::new(weight, self.profile.size(kind))
     }
 
     pub(crate) fn utilization_with(&self, kind: WorkKind, weight: u64) -> Utilization {
         let current = self.loads.get(&kind).map_or(0, |load| load.weight);
-        Utilization::of(
+        Utilization::new(
             current.saturating_add(effective_weight(weight)),
             self.profile.size(kind),
         )
@@ -65,7 +65,7 @@ impl LiveWorker {
 
     pub(crate) fn utilization_without(&self, kind: WorkKind, weight: u64) -> Utilization {
         let current = self.loads.get(&kind).map_or(0, |load| load.weight);
-        Utilization::of(
+        Utilization::new(
             current.saturating_sub(effective_weight(weight)),
             self.profile.size(kind),
         )
@@ -76,7 +76,6 @@ impl LiveWorker {
     }
 }
 
-/// The live workers, and the lost ones that still have assignments.
 #[derive(Debug)]
 pub(crate) struct WorkerPool {
     /// The live workers, sorted by id.
@@ -102,7 +101,7 @@ impl WorkerPool {
             let profile = cached.or_else(|| {
                 image
                     .session(session)
-                    .map(|session| Arc::new(WorkerProfile::of(session)))
+                    .map(|session| Arc::new(WorkerProfile::new(session)))
             });
             let Some(profile) = profile else { continue };
             live.push(LiveWorker::new(&worker, Arc::clone(&profile)));
@@ -124,7 +123,8 @@ impl WorkerPool {
         if let Some(from) = self.find(moving.from) {
             self.remove_load(from, kind, moving.weight);
         }
-        // An exclusive assignment is not in the next worker's load yet.
+        // An exclusive assignment (one that two workers must never serve at once) reaches the target only
+        // after the source has released it, so the stored load of the target does not include it yet.
         if kind.is_exclusive()
             && let Some(to) = self.find(moving.to)
         {
@@ -132,7 +132,6 @@ impl WorkerPool {
         }
     }
 
-    /// The index of a live worker.
     pub(crate) fn find(&self, id: WorkerId) -> Option<usize> {
         self.live.binary_search_by_key(&id, |worker| worker.id).ok()
     }

@@ -37,7 +37,6 @@ struct World {
     limits: Limits,
 }
 
-/// The totals of all planner runs until nothing was left to do.
 #[derive(Debug, Default)]
 struct Totals {
     plans: usize,
@@ -72,7 +71,7 @@ impl World {
     }
 
     /// Plans until a plan is empty, as the leader does.
-    fn settle(&mut self) -> Totals {
+    fn run_until_idle(&mut self) -> Totals {
         let mut totals = Totals::default();
         loop {
             let image = self.machine.image();
@@ -207,7 +206,7 @@ fn planning_cost_on_a_large_state() {
         world.apply(&create(name(collection)));
         collection_ids.push(collection);
     }
-    println!("channels: {:.0?}", world.settle());
+    println!("channels: {:.0?}", world.run_until_idle());
     for collection in &collection_ids {
         world.add_segments(*collection, writer, segments);
     }
@@ -227,14 +226,14 @@ fn planning_cost_on_a_large_state() {
         };
         world.apply(&Command::from(QueryCommand::Load(load)));
     }
-    println!("all loaded: {:.0?}", world.settle());
+    println!("all loaded: {:.0?}", world.run_until_idle());
     for (session, epoch) in &nodes {
         report(&mut world, *session, *epoch);
     }
-    println!("settled: {:.1?}", world.settle());
-    println!("idle: {:.3?}", world.settle());
+    println!("settled: {:.1?}", world.run_until_idle());
+    println!("idle: {:.3?}", world.run_until_idle());
     world.state = PlannerState::default();
-    println!("a new leader: {:.3?}", world.settle());
+    println!("a new leader: {:.3?}", world.run_until_idle());
 
     let (session, epoch) = nodes[7];
     let image = world.machine.image();
@@ -244,7 +243,7 @@ fn planning_cost_on_a_large_state() {
     world.apply(&Command::from(CloseSession { session, epoch }));
     println!(
         "a node with {segment_count} segments dies: {:.1?}",
-        world.settle()
+        world.run_until_idle()
     );
     assert_eq!(
         world

@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 #[derive(Clone)]
 pub(crate) struct Budget(Arc<Semaphore>);
 
-/// A share of a [`Budget`], until it is dropped.
+/// Bytes reserved from a [`Budget`]; dropping this releases them.
 pub(crate) struct Reservation {
     budget: Budget,
     bytes: usize,
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_never_exceed_the_budget_and_return_to_it() {
+    fn reservations_never_exceed_the_budget_and_are_released_on_drop() {
         let budget = Budget::new(10);
         let (mut first, mut second) = (budget.reservation(), budget.reservation());
         assert!(first.resize(7));

@@ -1,8 +1,9 @@
 //! Sends a unary call, and retries it while that is safe, until it has a response or its deadline passes.
 //!
 //! A write that may have been applied is resent only under the same request id, to a replica that
-//! deduplicates by that id. From then on, only the state machine's own result is returned. Any other error
-//! becomes a timeout, because the client would assume that nothing was applied, and might repeat the write.
+//! deduplicates by that id. Once a write may have been applied, only the state machine's own result is
+//! returned. Any other error is reported as a timeout, because the client would otherwise assume that nothing
+//! was applied, and might repeat the write.
 
 use std::time::Duration;
 
@@ -29,10 +30,9 @@ const RETRY_FOR_MAX: Duration = Duration::from_secs(60);
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// The maximum number of request ids for one write.
+/// A write that was certainly not applied may be retried under a new request id, up to this many ids.
 const IDS_MAX: u32 = 4;
 
-/// When a call may be resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Repeating the call does no harm.
@@ -86,7 +86,8 @@ impl Attempts {
 }
 
 /// The replica's report on a failed write with a request id. `REJECTED`: the state machine rejected it.
-/// `REJECTED_STALE`: likewise, because of an outdated login. `EXPIRED`: the id's client was evicted.
+/// `REJECTED_STALE`: likewise, because of an outdated login. `EXPIRED`: the cluster dropped the proxy's
+/// deduplication state.
 fn outcome(status: &Status) -> Option<&str> {
     status.metadata().get(OUTCOME)?.to_str().ok()
 }
@@ -116,7 +117,7 @@ impl Upstream {
         };
         let (mut id, mut error, mut pause) = (None, None, PAUSE_MIN);
         while let Ok(link) = timeout_at(until, self.link()).await {
-            let has_id = kind == Kind::Write && link.connection.takes_request_ids;
+            let has_id = kind == Kind::Write && link.connection.supports_request_ids;
             if attempts.may_be_applied && !has_id {
                 match timeout_at(until, link.replaced()).await {
                     Ok(()) => continue,
@@ -181,7 +182,7 @@ impl Upstream {
         Ok(())
     }
 
-    /// Holds the response back until it is complete, so that a failure in its middle can be retried too.
+    /// Buffers the whole response, so that a failure midway can be retried. Streams what exceeds the budget.
     async fn attempt(
         &self,
         link: &Link,
@@ -195,18 +196,19 @@ impl Upstream {
             .await?;
         grpc::check_status(response.headers())?;
         let mut body = response.into_body();
-        let (mut held, mut bytes, mut reservation) = (Vec::new(), 0, self.cluster.responses.reservation());
+        let (mut buffered, mut bytes, mut reservation) =
+            (Vec::new(), 0, self.cluster.responses.reservation());
         let mut rest = None;
         while let Some(chunk) = next_chunk(&mut body).await? {
             bytes += chunk.len();
             // Copy the chunk, because it would keep the connection's whole read buffer alive.
-            held.push(Bytes::copy_from_slice(&chunk));
+            buffered.push(Bytes::copy_from_slice(&chunk));
             if !reservation.resize(bytes) {
                 rest = Some((body, link.clone()));
                 break;
             }
         }
-        let held = stream::iter(held).map(move |chunk| {
+        let buffered = stream::iter(buffered).map(move |chunk| {
             bytes -= chunk.len();
             reservation.resize(bytes);
             Ok(chunk)
@@ -219,7 +221,7 @@ impl Upstream {
                 .await?
                 .map(|chunk| (chunk, Some((body, link)))))
         });
-        Ok(held.chain(rest).boxed())
+        Ok(buffered.chain(rest).boxed())
     }
 }
 
@@ -244,7 +246,7 @@ mod tests {
     fn a_write_is_repeated_only_if_that_cannot_apply_it_twice() {
         use Kind::{Once, Read, Write};
         use Next::{Retry, RetryWithNewId, Return};
-        let marked = |outcome: &'static str| {
+        let tagged = |outcome: &'static str| {
             let mut status = Status::not_found("");
             status.metadata_mut().insert(OUTCOME, outcome.parse().unwrap());
             status
@@ -265,17 +267,17 @@ mod tests {
             (Write, true, vec![timeout(), no_leader()], Retry, true),
             (Write, true, vec![timeout(), busy()], Retry, true),
             (Write, true, vec![timeout(), denied()], Return, true),
-            (Write, true, vec![timeout(), marked(REJECTED)], Return, false),
+            (Write, true, vec![timeout(), tagged(REJECTED)], Return, false),
             (
                 Write,
                 true,
-                vec![timeout(), marked(REJECTED_STALE)],
+                vec![timeout(), tagged(REJECTED_STALE)],
                 RetryWithNewId,
                 false,
             ),
-            (Write, true, vec![marked(EXPIRED)], RetryWithNewId, false),
-            (Write, true, vec![timeout(), marked(EXPIRED)], Return, true),
-            (Write, true, vec![marked(REJECTED_STALE); 4], Return, false),
+            (Write, true, vec![tagged(EXPIRED)], RetryWithNewId, false),
+            (Write, true, vec![timeout(), tagged(EXPIRED)], Return, true),
+            (Write, true, vec![tagged(REJECTED_STALE); 4], Return, false),
         ];
         for (kind, has_id, errors, want, is_unknown) in cases {
             let mut attempts = Attempts {

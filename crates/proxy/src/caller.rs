@@ -12,8 +12,8 @@ use tonic::metadata::MetadataMap;
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-/// A replica authenticates a request without credentials by the connection's certificate, which is the
-/// proxy's. Every release treats this non-text header value as "no token" and then ignores the certificate.
+/// Sent when the client has no credentials. Without any header, a replica would authenticate the request by
+/// the proxy's TLS certificate. This non-text value makes it treat the request as anonymous instead.
 const ANONYMOUS: &[u8] = b"\xff";
 
 /// The latest renewal of a client's auth token.
@@ -44,7 +44,7 @@ impl Token {
 #[derive(Clone)]
 pub(crate) struct Caller {
     headers: HeaderMap,
-    /// Replaces the token in `headers`.
+    /// The renewed token, which is sent in place of the original token in `headers`.
     pub(crate) renewed: Option<Arc<Token>>,
     pub(crate) deadline: Option<Instant>,
     /// The client wants its streams to end while the cluster has no leader.
@@ -83,7 +83,6 @@ impl Caller {
         Self::new(HeaderMap::from_iter([(TOKEN, token)]))
     }
 
-    /// The header that a replica takes the token from.
     fn token_header(&self) -> HeaderName {
         if self.headers.contains_key(TOKEN) {
             TOKEN

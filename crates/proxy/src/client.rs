@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     pub(crate) program_leases: Option<ProgramLeases>,
     /// Sets a deadline for killing that program before its leases can expire.
     pub(crate) fence: Option<Arc<Fence>>,
-    pub(crate) requests: Budget,
+    pub(crate) requests: Budget, // Limits the memory of buffered requests.
     pub(crate) calls: Arc<Semaphore>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stopping: CancellationToken,
@@ -36,6 +36,6 @@ pub(crate) struct Shared {
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) upstream: Upstream,
-    /// Set by a grant or a keepalive stream. Only such a client must respond to pings promptly.
+    /// Set once the client grants or renews a lease. Only such a client must respond to pings promptly.
     pub(crate) uses_leases: Arc<AtomicBool>,
 }

@@ -1,4 +1,4 @@
-//! Serves a client's stream from a task.
+//! Runs the handler of a client's streaming gRPC call in a task, and passes its responses to the client.
 
 use std::sync::Arc;
 

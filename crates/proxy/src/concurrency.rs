@@ -1,4 +1,5 @@
-//! `Lock` and `Campaign`, built from reads, writes and watches, as etcd's own client library builds them.
+//! Implements etcd's `Lock` and `Campaign` calls from reads, writes and watches, as etcd's own client library
+//! builds them.
 //!
 //! The proxy cannot simply forward and resend these calls. A replica deletes a waiter's key when its call
 //! ends, and a frozen replica could do so after another replica has granted the lock to that waiter.
@@ -37,7 +38,7 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 const LEASE_TTL_S: i64 = 60;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// A lease id, chosen here so that a resent grant names the same lease.
+/// Returns a random lease id. The proxy chooses the id so that a resent grant names the same lease.
 pub(crate) fn new_lease_id() -> i64 {
     (entropy::random_u64() >> 1).max(1).cast_signed()
 }
@@ -84,7 +85,7 @@ type Outcome = oneshot::Sender<Result<Acquired, Status>>;
 
 struct Waiter {
     shared: Arc<Shared>,
-    /// Has no deadline, because the waiter must learn a write's outcome in order to undo it.
+    /// This caller has no deadline, because the waiter must learn whether a write succeeded to undo it.
     caller: Caller,
     deadline: Option<Instant>,
     lease: i64,

@@ -24,14 +24,14 @@ use crate::grpc::{self, GRPC};
 use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval and the timeout of pings. It is long enough that a replica that resumes after such a freeze
-/// does not treat the closed connection as a dead client.
+/// The ping interval and ping timeout. They are long, so that a brief freeze of a replica does not close the
+/// connection: the replica would take that for a dead client, and expire its leases.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// How long a silent connection stays open: longer than a replica's timeout for a client's ping responses.
+/// How long to keep a connection open but unresponsive. This exceeds the ping timeout of a replica.
 const SILENT_FOR: Duration = Duration::from_secs(45);
 
-/// Ends a client's connections to replicas as its connection to the proxy ended: closed, or silent. The
-/// replicas' lease policy, which expires a dead client's leases early, then acts as it would without a proxy.
+/// Mirrors a client's failure onto its connections to replicas: they close if the client disconnected, and go
+/// silent if it stopped responding. A replica then expires the client's leases as it would without a proxy.
 #[derive(Clone, Default)]
 pub(crate) struct Lifetime {
     ended: CancellationToken,
@@ -72,7 +72,7 @@ pub(crate) struct Connection {
     sender: SendRequest<Body>,
     address: String,
     /// Whether the replica supports the proxy's request id header. Older releases do not.
-    pub(crate) takes_request_ids: bool,
+    pub(crate) supports_request_ids: bool,
     _close: DropGuard,
 }
 
@@ -106,7 +106,7 @@ impl Connection {
             let mut connection = Self {
                 sender,
                 address: address.to_owned(),
-                takes_request_ids: false,
+                supports_request_ids: false,
                 _close: close,
             };
             let hello = connection.call(HELLO, HeaderMap::new(), Body::empty()).await;
@@ -114,7 +114,7 @@ impl Connection {
                 io::Error::other("the connection closed before a response; check the TLS settings")
             })?;
             let status = Status::from_header_map(hello.headers());
-            connection.takes_request_ids = match status.map(|status| status.code()) {
+            connection.supports_request_ids = match status.map(|status| status.code()) {
                 Some(Code::Ok) => true,
                 Some(Code::Unimplemented) => false,
                 other => return Err(io::Error::other(format!("unexpected gRPC status {other:?}"))),

@@ -1,8 +1,8 @@
 //! Fencing: computes when the program (the proxy's child process) must be killed, so that it is dead before
 //! any of its leases can expire.
 //!
-//! The proxy grants each lease with the short fencing TTL. It keeps renewing the lease while the program
-//! sends keepalives within the TTL that the program requested. A lease lasts at least one TTL after a
+//! The proxy grants each lease with the short TTL of `--fence-ttl`. It keeps renewing the lease while the
+//! program sends keepalives within the TTL that the program requested. A lease lasts at least one TTL after a
 //! confirmed renewal was sent, even across elections. The deadline is the earliest such expiry, minus a
 //! margin.
 
@@ -35,13 +35,12 @@ pub(crate) struct Fence {
     pub(crate) ttl: Duration,
     upstream: Arc<Upstream>,
     leases: Mutex<BTreeMap<i64, Lease>>,
-    /// `None` while the program has no lease. It never changes once it has passed.
+    /// When to kill the program; `None` while it has no lease. An expired deadline never changes again.
     deadline: watch::Sender<Option<Instant>>,
 }
 
 struct Lease {
-    /// The TTL that the program asked for.
-    requested: Duration,
+    requested_ttl: Duration,
     granted: Instant,
     last_keepalive: Option<Instant>,
     /// The credentials with which the proxy renews the lease.
@@ -89,7 +88,7 @@ impl Fence {
         let requested_s = u64::try_from(request.ttl).unwrap_or(0);
         let requested_s = requested_s.clamp(LEASE_TTL_S_MIN, KV_LEASE_TTL_S_MAX);
         let lease = Lease {
-            requested: Duration::from_secs(requested_s),
+            requested_ttl: Duration::from_secs(requested_s),
             granted: Instant::now(),
             last_keepalive: None,
             caller: caller.clone(),
@@ -101,11 +100,11 @@ impl Fence {
         Ok(response)
     }
 
-    /// Records the program's keepalive, and restores the TTL that the program asked for.
+    /// Records the program's keepalive, and rewrites the response to show the TTL that it requested.
     pub(crate) fn record_keepalive(&self, response: &mut LeaseKeepAliveResponse, caller: &Caller) {
         if let Some(lease) = self.leases().get_mut(&response.id).filter(|_| response.ttl > 0) {
             (lease.last_keepalive, lease.caller) = (Some(Instant::now()), caller.clone());
-            response.ttl = lease.requested.as_secs().cast_signed();
+            response.ttl = lease.requested_ttl.as_secs().cast_signed();
         }
     }
 
@@ -118,7 +117,7 @@ impl Fence {
         self.update(BTreeMap::clear);
     }
 
-    /// Makes the deadline pass now, if there is one.
+    /// Gets the program killed by moving the deadline to now. Does nothing if the program has no lease.
     pub(crate) fn stop_program(&self, reason: &str) {
         if self.deadline.borrow().is_some() && self.set_deadline(Some(Instant::now())) {
             tracing::error!("killing the program: {reason}");
@@ -166,7 +165,7 @@ impl Fence {
             sent = Instant::now();
             let found = self.leases().get(&id).map(|lease| {
                 let idle = lease.last_keepalive.unwrap_or(lease.granted).elapsed();
-                (lease.caller.clone(), idle > lease.requested)
+                (lease.caller.clone(), idle > lease.requested_ttl)
             });
             let Some((caller, has_expired)) = found else {
                 return;
@@ -207,7 +206,7 @@ impl Fence {
     }
 }
 
-/// `ttl_s` is from the response, because the cluster may grant less than it was asked for.
+/// The kill deadline for a grant or renewal sent at `sent`. `ttl_s` is the TTL that the cluster granted.
 fn deadline(sent: Instant, ttl_s: i64) -> Option<Instant> {
     let ttl_s = u64::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0)?;
     Some(sent + Duration::from_secs(ttl_s).mul_f64(USABLE_FRACTION))

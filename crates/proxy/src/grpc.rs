@@ -1,5 +1,5 @@
-//! gRPC's framing, and the errors that the proxy itself returns. A message in `Bytes` includes its five-byte
-//! prefix.
+//! Encodes and decodes gRPC frames, and defines the proxy's own errors. An encoded message (`Bytes`) includes
+//! gRPC's five-byte prefix.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
@@ -21,14 +21,13 @@ pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
-/// The prefix of the error for an oversized message.
 pub(crate) const TOO_LARGE: &str = "grpc: received message larger than max";
 const PREFIX_BYTES: usize = 5;
 
 /// The messages of one direction of a stream. An error is the last item.
 pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
-/// The call was not executed.
+/// This error tells the client that the call was not executed.
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
@@ -86,7 +85,6 @@ fn framed_length(bytes: &[u8]) -> Option<usize> {
     Some(PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize))
 }
 
-/// The error in these headers or trailers, if there is one.
 pub(crate) fn check_status(headers: &HeaderMap) -> Result<(), Status> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != Code::Ok => Err(status),
@@ -108,7 +106,6 @@ fn reserve(buffer: &[u8], reservation: &mut Reservation) -> Result<(), Status> {
         .ok_or_else(too_many_requests)
 }
 
-/// The message of a client's unary call.
 pub(crate) async fn read_request(mut body: Incoming, reservation: &mut Reservation) -> Result<Bytes, Status> {
     let mut buffer = BytesMut::new();
     // Stop after one message, because some clients close their side only after the response.
@@ -123,7 +120,6 @@ pub(crate) async fn read_request(mut body: Incoming, reservation: &mut Reservati
     Ok(buffer.freeze())
 }
 
-/// The requests of a client's stream.
 pub(crate) fn requests(body: Incoming, reservation: Reservation) -> Messages {
     messages(body, Some(reservation))
 }
@@ -181,7 +177,7 @@ pub(crate) fn request_body(messages: impl Stream<Item = Bytes> + Send + 'static)
     ))
 }
 
-/// A response of these chunks, whose status is their first error or OK.
+/// Builds a gRPC response from chunks. Its status is the first error among them, or OK.
 pub(crate) fn response(chunks: Messages) -> Response<Body> {
     let mut response = Response::new(Body::new(ChunkedBody::new(chunks)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);

@@ -1,9 +1,8 @@
 //! Serves a client's keepalive stream, and continues it on another replica when the proxy switches.
 //!
-//! A replica's lease policy ties each lease to the connection that renews it, and expires it early if that
-//! connection closes. So before a switch, the proxy asks the old replica to release (untie) the leases. It
-//! also renews them on the new replica at once, because the client's next renewal can be a third of the TTL
-//! away.
+//! A replica ties each lease to the connection that renews it, and expires it early if that connection
+//! closes. So before a switch, the proxy asks the old replica to release (untie) the leases. It also renews
+//! them on the new replica at once, because the client's next renewal can be a third of the TTL away.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,7 +23,8 @@ use crate::leases::LeaseMap;
 use crate::replica_stream::{Ended, ReplicaStream};
 use crate::upstream::Link;
 
-/// A replica ties leases to a connection for two more seconds after their stream has closed.
+/// How long to keep the connection open after its keepalive stream closes. For two seconds after that, the
+/// replica would still expire the leases if the connection closed.
 const LINGER: Duration = Duration::from_millis(2_500);
 
 struct Renewal {

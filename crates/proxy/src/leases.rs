@@ -14,8 +14,7 @@ use crate::connection::Lifetime;
 use crate::limits::PROGRAM_LEASES_MAX;
 use crate::upstream::Upstream;
 
-/// A dead program's connections close within this time. A connection that stays open belongs to another
-/// client.
+/// Time to wait for a lease holder's connection to close. If it stays open, the holder is not the program.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! `quorate proxy`: serves the etcd API beside a client, and hides the failures of replicas from it. Nothing
+//! `quorate proxy`: a sidecar that serves the etcd API and hides replica failures from its clients. Nothing
 //! here is a stable interface. docs/proxy.md describes the behaviour.
 //!
 //! The proxy forwards HTTP/2 requests to one replica at a time. It decodes only the messages that it needs to

@@ -1,4 +1,4 @@
-//! The `/metrics` page.
+//! The proxy's Prometheus metrics, served at `/metrics`.
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -9,7 +9,6 @@ use prometheus_client::registry::Registry;
 #[derive(Default)]
 pub(crate) struct Metrics {
     pub(crate) ready: Gauge,
-    /// The node id of the replica in use.
     pub(crate) replica: Gauge,
     pub(crate) switches: Family<[(&'static str, &'static str); 1], Counter>,
     pub(crate) connections: Gauge,

@@ -12,8 +12,7 @@ use tonic::{Code, Status};
 use crate::grpc::{self, Messages};
 use crate::upstream::Link;
 
-/// The delay before a stream is opened again at the same replica.
-const REOPEN_AFTER: Duration = Duration::from_millis(100);
+const REOPEN_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct ReplicaStream {
     pub(crate) link: Link,
@@ -24,7 +23,7 @@ pub(crate) struct ReplicaStream {
 
 /// Why a stream delivers nothing more.
 pub(crate) enum Ended {
-    /// The proxy uses another replica. The stream is still open.
+    /// The proxy has switched to another replica. The stream is still open.
     Replaced,
     /// The replica cannot serve the stream now.
     Unavailable,
@@ -61,7 +60,7 @@ impl ReplicaStream {
         self.requests = None;
     }
 
-    /// The next response. Cancel-safe.
+    /// Waits for the next response. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Bytes, Ended> {
         tokio::select! {
             response = self.responses.next() => match response {
@@ -89,7 +88,7 @@ impl Ended {
     pub(crate) async fn before_reopening(self, link: &Link) -> Result<(), Status> {
         match self {
             Self::Replaced => {}
-            Self::Unavailable => link.pause(REOPEN_AFTER).await,
+            Self::Unavailable => link.pause(REOPEN_DELAY).await,
             Self::Failed(status) => return Err(status),
         }
         Ok(())

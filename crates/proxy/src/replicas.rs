@@ -1,4 +1,4 @@
-//! Follows the membership, probes every replica, and publishes the [`Selector`]'s choice.
+//! Tracks the cluster's members, probes each replica, and publishes the one that [`Selector`] picks for use.
 //!
 //! A probe is a linearizable read. It therefore also fails at a replica that is cut off from its peers, lags
 //! or is stopping.
@@ -28,7 +28,7 @@ const TOPOLOGY: &str = "/quorate.v1.Cluster/WatchTopology";
 /// The interval between probes of a replica that is not in use.
 const SPARE_PROBE_EVERY: Duration = Duration::from_millis(500);
 const TOPOLOGY_EVERY: Duration = Duration::from_secs(1);
-/// A replica fails its probe sooner than this, unless it is frozen or unreachable.
+/// A running replica responds within this time, even if only with an error. A frozen one does not.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 const REDIAL_AFTER: Duration = Duration::from_millis(200);
 
@@ -77,7 +77,6 @@ impl Replicas {
         }
     }
 
-    /// Waits until there is a replica to use.
     pub(crate) async fn target(&self) -> Arc<Target> {
         let target = self.wait_for(|view| view.target.is_some()).await.target;
         target.expect("the wait ends only with a target")
@@ -231,7 +230,7 @@ impl Replicas {
             address: address.to_owned(),
             socket,
             node: topology.node_id,
-            takes_request_ids: connection.takes_request_ids,
+            supports_request_ids: connection.supports_request_ids,
             is_member_address: member.is_some_and(|member| member.node_id == topology.node_id),
             cluster: topology.cluster_id,
         };
@@ -266,6 +265,7 @@ impl Replicas {
                     return error;
                 }
             }
+            // Probe frequently only while this replica is in use, or the one in use is failing.
             let is_needed = self.wait_for(|view| view.uses(target) || view.is_failing && !view.is_lost);
             let _ = tokio::join!(sleep(interval), timeout(SPARE_PROBE_EVERY, is_needed));
         }

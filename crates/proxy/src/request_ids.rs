@@ -27,7 +27,7 @@ impl WriteIds {
         Self(Mutex::new((RequestIds::default(), Instant::now())))
     }
 
-    /// `None` if too many writes are in flight.
+    /// Allocates an id. Returns `None` if too many writes are in flight.
     pub(crate) fn take(&self) -> Option<WriteId> {
         let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if guard.1.elapsed() >= REPLACE_AFTER {

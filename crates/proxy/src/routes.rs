@@ -31,8 +31,7 @@ use crate::watch::{self, WATCH};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// The path prefixes of etcd's HTTP API.
-const HTTP_API: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
+const ETCD_HTTP_PREFIXES: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
 
 /// How a call may be resent, or `None` if it is not part of etcd's API. An unknown method is sent only once.
 fn kind(path: &str) -> Option<Kind> {
@@ -84,7 +83,7 @@ fn kind(path: &str) -> Option<Kind> {
     })
 }
 
-/// The proxy's own probes and metrics.
+/// Serves the proxy's own health probes and metrics. Returns `None` for any other path.
 pub(crate) fn own_page(shared: &Shared, path: &str) -> Option<Response<Body>> {
     let is_ready = || shared.upstream.cluster.replicas.is_ready() && !shared.stopping.is_cancelled();
     Some(match path {
@@ -114,7 +113,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
         if let Some(page) = own_page(&shared, path) {
             return page;
         }
-        if !HTTP_API.iter().any(|prefix| path.starts_with(prefix)) {
+        if !ETCD_HTTP_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
             return not_found();
         }
     }
@@ -132,7 +131,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
             let (request, url) = ((head.method.clone(), path), proxy_url(&shared, &head));
             Box::pin(gateway::forward(&client, caller, request, body, &url)).await?
         };
-        // The body holds the permit.
+        // Move the permit into the body, so that the call counts against the limit until the response ends.
         Ok(response.map(|body| {
             Body::new(body.map_frame(move |frame| {
                 let _held = &permit;

@@ -1,4 +1,4 @@
-//! Chooses the replica to use, from the results of probes. No I/O and no clock.
+//! Chooses the replica to which the proxy forwards, from health probe results. It does no I/O.
 //!
 //! The proxy stays with a replica until it fails a probe or the failure detector suspects it. The proxy then
 //! switches to a replica that has passed a probe since that failure. During an election all probes fail, so
@@ -18,8 +18,7 @@ const LOST_AFTER: Duration = Duration::from_secs(3);
 const PROBE_VALID_FOR: Duration = Duration::from_secs(1);
 /// The proxy switches from a working replica only to a replica that has been better for this long.
 const BETTER_FOR: Duration = Duration::from_secs(2);
-/// After switching away from a replica, the proxy does not return to it for this long merely because it is
-/// better.
+/// For this long after leaving a replica, the proxy switches back to it only if the current replica fails.
 const NO_RETURN_FOR: Duration = Duration::from_secs(30);
 
 /// A replica and the probe connection to it. Reconnecting creates a new `Target`.
@@ -30,7 +29,7 @@ pub(crate) struct Target {
     pub(crate) socket: SocketAddr,
     pub(crate) cluster: Vec<u8>,
     pub(crate) node: u64,
-    pub(crate) takes_request_ids: bool,
+    pub(crate) supports_request_ids: bool,
     /// Whether `address` is in the member list. Any other address may be a load balancer, whose next
     /// connection leads to another replica.
     pub(crate) is_member_address: bool,
@@ -38,7 +37,7 @@ pub(crate) struct Target {
 
 struct Health {
     target: Arc<Target>,
-    /// When the latest probe was sent, if it passed.
+    /// When the latest probe was sent; `None` if that probe failed.
     passed: Option<Instant>,
     /// When the response to a successful probe last arrived.
     last_response: Option<Instant>,
@@ -48,7 +47,7 @@ struct Health {
 
 impl Health {
     fn rank(&self) -> (bool, bool) {
-        (self.target.takes_request_ids, self.target.is_member_address)
+        (self.target.supports_request_ids, self.target.is_member_address)
     }
 
     fn is_much_slower_than(&self, other: &Self) -> bool {
@@ -58,7 +57,6 @@ impl Health {
 
 pub(crate) struct Selector {
     detector: Detector,
-    /// The connected replicas, by address.
     replicas: BTreeMap<String, Health>,
     /// The latest choice. It may be disconnected.
     chosen: Option<Arc<Target>>,
@@ -164,10 +162,10 @@ impl Selector {
             Some(_) => is_silent.then_some("silent"),
         };
         let (next, reason) = match failure {
-            Some(reason) => (self.replacement(now)?, reason),
+            Some(reason) => (self.pick_after_failure(now)?, reason),
             None => {
                 (self.failing_since, self.last_served) = (None, Some(now));
-                self.improvement(now)?
+                self.pick_if_better(now)?
             }
         };
         if let Some(old) = self.chosen.replace(next) {
@@ -192,7 +190,7 @@ impl Selector {
         replicas.filter(move |health| !is_chosen(health) && self.accepts(&health.target.cluster, now))
     }
 
-    fn replacement(&mut self, now: Instant) -> Option<Arc<Target>> {
+    fn pick_after_failure(&mut self, now: Instant) -> Option<Arc<Target>> {
         let since = *self.failing_since.get_or_insert(now);
         let working = self.others(now).filter(|other| other.passed >= Some(since));
         // As a last resort use any replica: without a quorum, it still serves status and serializable reads.
@@ -204,7 +202,7 @@ impl Selector {
         next.map(|next| Arc::clone(&next.target))
     }
 
-    fn improvement(&mut self, now: Instant) -> Option<(Arc<Target>, &'static str)> {
+    fn pick_if_better(&mut self, now: Instant) -> Option<(Arc<Target>, &'static str)> {
         let current = self.current()?;
         let was_recently_abandoned = |other: &Health| {
             self.previous

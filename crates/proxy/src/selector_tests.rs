@@ -19,7 +19,7 @@ fn target(node: u64) -> Target {
         socket: ([127, 0, 0, 1], 1).into(),
         cluster: vec![1],
         node,
-        takes_request_ids: true,
+        supports_request_ids: true,
         is_member_address: true,
     }
 }
@@ -106,7 +106,7 @@ fn the_proxy_switches_from_a_slow_replica_only_if_it_stays_slow() {
 #[test]
 fn a_replica_that_knows_request_ids_is_preferred() {
     let old = Target {
-        takes_request_ids: false,
+        supports_request_ids: false,
         ..target(0)
     };
     assert_eq!(

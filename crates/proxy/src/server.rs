@@ -38,7 +38,7 @@ use crate::routes;
 use crate::tokens::Tokens;
 use crate::upstream::{Cluster, Upstream};
 
-/// The interval of pings, and their timeout for a client that uses leases, as at a replica.
+/// The HTTP/2 ping interval, and the ping timeout for a client that uses leases. Replicas use it too.
 const PING_EVERY: Duration = Duration::from_secs(2);
 /// The ping timeout for clients without leases. It matches etcd's default keepalive interval.
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
@@ -148,8 +148,7 @@ impl Proxy {
         })
     }
 
-    /// When the program must be killed. There is no deadline without fencing, or while the program has no
-    /// lease.
+    /// When to kill the child program before its leases expire. `None` without `fence_ttl` or leases.
     #[must_use]
     pub fn deadlines(&self) -> watch::Receiver<Option<Instant>> {
         match &self.shared.fence {
@@ -251,7 +250,7 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
             false
         }
         Protocol::Http2 => {
-            // `Monitored` adds at least 400 ms to the timeout.
+            // The effective ping timeout is at least 400 ms longer, because `Monitored` adds a margin.
             let (ping_every, lease_holder_timeout) = match &shared.fence {
                 Some(fence) => (fence.ttl / 10, fence.ttl / 2),
                 None => (PING_EVERY, PING_EVERY),
@@ -268,7 +267,7 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
             let connection = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
                 .auto_date_header(false)
-                // Above our own limit, so that a further call is rejected and does not wait in the client.
+                // Exceed `CALLS_MAX`, so that an excess call is rejected instead of queued in the client.
                 .max_concurrent_streams(2 * CALLS_MAX)
                 .max_pending_accept_reset_streams(CALLS_MAX as usize)
                 .keep_alive_interval(ping_every)

@@ -16,7 +16,7 @@ use crate::selector::Target;
 
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 
-/// What all clients share to reach the cluster.
+/// The state that all clients share for sending requests to the cluster.
 pub(crate) struct Cluster {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) write_ids: WriteIds,
@@ -47,7 +47,7 @@ impl Link {
 pub(crate) struct Upstream {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lifetime: Lifetime,
-    /// The call that holds this lock connects, and the client's other calls wait for it.
+    /// One call dials while it holds this lock, so that the client's other calls reuse that connection.
     link: Mutex<Option<Link>>,
 }
 
@@ -60,7 +60,6 @@ impl Upstream {
         }
     }
 
-    /// Waits until there is a connection to the replica in use.
     pub(crate) async fn link(&self) -> Link {
         let replicas = &self.cluster.replicas;
         let mut slot = self.link.lock().await;

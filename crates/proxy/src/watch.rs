@@ -39,11 +39,12 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                                 downstream.send(grpc::encode(&response)).await?;
                             }
                         }
+                        // Reopen without delay, as after a replica switch.
                         Step::Reopen => break Ended::Replaced,
                     },
                     Err(ended) => break ended,
                 },
-                request = requests.next(), if !is_half_closed && watches.takes_request() => match request {
+                request = requests.next(), if !is_half_closed && watches.accepts_request() => match request {
                     Some(request) => {
                         if let Some(request) = grpc::decode::<WatchRequest>(&request?)?.request_union {
                             watches.request(request);

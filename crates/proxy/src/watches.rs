@@ -14,16 +14,15 @@ use quorate_api::etcdserverpb::{
 };
 use tonic::Status;
 
-/// In a progress response: all watches of the stream.
+/// The watch id of a progress response that applies to all watches of the stream.
 const ALL: i64 = -1;
 
 struct Watch {
     request: WatchCreateRequest,
     /// The client has all events up to this revision.
     delivered: i64,
-    /// Whether to resume at `delivered` and drop the repeated events, instead of at `delivered + 1`. In an
-    /// idle cluster that revision is in the future, and a replica reports no progress for such a watch's
-    /// stream.
+    /// Whether to resume at `delivered` and drop the repeated events. Resuming at `delivered + 1` would name
+    /// a future revision in an idle cluster, and a replica sends no progress on a stream with such a watch.
     overlaps: bool,
 }
 
@@ -39,7 +38,7 @@ impl Watch {
 enum Pending {
     Create {
         request: WatchCreateRequest,
-        has_chosen_id: bool,
+        is_auto_id: bool,
     },
     Cancel(i64),
 }
@@ -73,8 +72,8 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Requests are taken one at a time, because an id depends on the result of the request before.
-    pub(crate) fn takes_request(&self) -> bool {
+    /// Requests are handled one at a time, because the next watch id depends on the previous result.
+    pub(crate) fn accepts_request(&self) -> bool {
         self.pending.is_none()
     }
 
@@ -85,18 +84,15 @@ impl Watches {
     pub(crate) fn request(&mut self, request: RequestUnion) {
         match request {
             RequestUnion::CreateRequest(mut request) => {
-                let has_chosen_id = request.watch_id == 0;
-                if has_chosen_id {
-                    // Id 0 means "assign an id" to a replica too, but only the first watch gets it, and a
-                    // replica's first id is also 0.
+                let is_auto_id = request.watch_id == 0;
+                if is_auto_id {
+                    // The proxy picks the id. If it picks 0, the replica reads that as "assign an id", which
+                    // is harmless: this is the first watch, so the replica also assigns 0.
                     request.watch_id = (self.next_id..i64::MAX)
                         .find(|id| !self.has(*id))
                         .unwrap_or(i64::MAX);
                 }
-                self.pending = Some(Pending::Create {
-                    request,
-                    has_chosen_id,
-                });
+                self.pending = Some(Pending::Create { request, is_auto_id });
             }
             RequestUnion::CancelRequest(cancel) => self.pending = Some(Pending::Cancel(cancel.watch_id)),
             RequestUnion::ProgressRequest(_) => {
@@ -124,8 +120,7 @@ impl Watches {
         }
     }
 
-    /// Sends a progress request. It also stands in for a client's request that the replica has not responded
-    /// to.
+    /// Sends a progress request. If a client's progress request is unanswered, the client gets this response.
     pub(crate) fn ask_for_progress(&mut self) {
         let is_for_client = std::mem::take(&mut self.is_progress_wanted)
             || self.progress_in_flight == Some(Requester::Client);
@@ -141,7 +136,7 @@ impl Watches {
         }
     }
 
-    /// Starts over on a new stream.
+    /// Queues the requests that recreate all watches on a new stream.
     pub(crate) fn resume(&mut self) {
         self.fragments.clear();
         self.compacted.clear();
@@ -214,17 +209,13 @@ impl Watches {
     }
 
     fn created(&mut self, response: &WatchResponse, revision: i64) {
-        let Some(Pending::Create {
-            request,
-            has_chosen_id,
-        }) = self.pending.take()
-        else {
+        let Some(Pending::Create { request, is_auto_id }) = self.pending.take() else {
             return;
         };
         if response.canceled {
             return;
         }
-        if has_chosen_id {
+        if is_auto_id {
             self.next_id = response.watch_id.saturating_add(1);
         }
         let (delivered, overlaps) = match request.start_revision {

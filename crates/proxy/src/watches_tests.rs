@@ -123,13 +123,13 @@ fn a_compaction_cancels_a_resumed_watch_only_if_it_removed_an_undelivered_revisi
 fn watch_ids_and_pending_requests_survive_a_replica_switch() {
     let mut watches = single_watch(0);
     watches.request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
-    assert!(!watches.takes_request());
+    assert!(!watches.accepts_request());
     assert_eq!(delivered(&mut watches, cancelled(0, 0)), [cancelled(0, 0)]);
     watches.request(create(0, 0));
     watches.resume();
     assert_eq!(watches.outbox, [create(1, 0)]);
     assert_eq!(delivered(&mut watches, created(1, 8)), [created(1, 8)]);
-    assert!(watches.takes_request());
+    assert!(watches.accepts_request());
 }
 
 #[test]

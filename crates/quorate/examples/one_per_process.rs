@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Each process prints the current leader, and the leader prints a line every second. Ctrl-C shuts a process
-//! down gracefully, transferring leadership first. After `kill -9`, another takes over within milliseconds.
+//! down gracefully, transferring leadership first. After `kill -9`, another process takes over within
+//! milliseconds.
 
 use std::error::Error;
 use std::time::Duration;
@@ -49,9 +50,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut leadership = coordinator.leadership();
     let report = async {
-        while let Some(now) = leadership.next().await {
-            match now.leader {
-                Some(leader) => println!("{name}: node {} is the leader of term {}", leader.node, now.term),
+        while let Some(info) = leadership.next().await {
+            match info.leader {
+                Some(leader) => println!("{name}: node {} is the leader of term {}", leader.node, info.term),
                 None => println!("{name}: no leader is known"),
             }
         }
@@ -72,7 +73,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     coordinator.shutdown().await;
     match fault {
         // Exit, so that the other replicas detect the failure immediately.
-        Some(fault) => Err(quorate::chain(&*fault).into()),
+        Some(fault) => Err(quorate::chain(&*fault).into()), // `chain` formats the error with its causes.
         None => Ok(()),
     }
 }

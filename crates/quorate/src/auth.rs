@@ -1,4 +1,4 @@
-//! Applies etcd's users to the coordinator API, and warns if a login or TLS is not required.
+//! Authenticates coordinator API calls with etcd's users, and warns if a login or TLS is not required.
 
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ impl Builder {
     /// - The file must have `replicas` or `peers_dns`. Other keys have the defaults of `quorate serve`: the
     ///   name is the host name, the data is in `./quorate-data`, and HTTP is served on port 9091.
     /// - `QUORATE_*` environment variables are not read. A leading `~` in a path is the home directory.
-    /// - `log` and `log_format` concern the process. They must be valid, but have no effect.
+    /// - `log` and `log_format` are for the `quorate` binary. They must be valid, but have no effect here.
     ///
     /// Fails if the file cannot be read, is not TOML, or has an unknown key or an invalid value.
     /// [`Self::check`] and [`Self::start`] check the rest, such as the number of replicas and the TLS files.
@@ -32,17 +32,17 @@ impl Builder {
         Ok(Self::from_settings(&settings.map_err(ConfigFileError)?))
     }
 
-    /// For the `quorate` binary, which merges the file with flags and variables. Not a stable interface.
+    /// For the `quorate` binary, which merges the file with flags and environment variables. Unstable.
     #[doc(hidden)]
     pub fn from_settings(settings: &Settings) -> Self {
         let mut builder = Coordinator::builder()
             .name(&settings.name)
             .replicas(settings.replicas.clone())
-            .joins(settings.joins)
+            .joins(settings.joins) // Join an existing cluster instead of forming one.
             .data_dir(&settings.data_dir)
             .require_login(settings.require_login)
             .client_cert_user(settings.client_cert_user)
-            .open_member_list(settings.open_member_list)
+            .open_member_list(settings.open_member_list) // Allow `MemberList` without a login.
             .auth_token_ttl(settings.token_ttl)
             .profile(settings.profile)
             .snapshot(settings.snapshot)

@@ -86,6 +86,6 @@ stored_enum! {
         }
     }
     from_stored {
-        StoredOutcome::Refusal(_) => return Err("a rejection"),
+        StoredOutcome::Refusal(_) => return Err("a rejection instead of a reply"),
     }
 }

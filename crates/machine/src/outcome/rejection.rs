@@ -1,24 +1,26 @@
-//! The stored form of rejections, the message `Refusal`: a code, and a few generic fields for the details.
+//! Converts a `Rejection` to and from its stored protobuf form, `v1::Refusal`, which has a code and generic
+//! fields that all codes share: the strings `name`, `scope`, `other`, and the integers `number`, `bound`,
+//! `rule`.
 
 use quorate_coordinator::{CoordinatorRejection, NameKind, NameRule};
 use quorate_format::v1::{self, RefusalCode as Code};
 use quorate_kv::KvRejection;
 use quorate_state::stored::Stored;
-use quorate_state::{InvalidParameter, ParameterRule, ShapeRule};
+use quorate_state::{InvalidParameter, ParameterRule, ValueRule};
 
 use crate::rejection::Rejection;
 
-/// The kind of a name and the rule that it breaks share one number, with the kind in the hundreds.
+/// `InvalidName` stores `kind * 100 + rule` in `Refusal::rule`.
 const KIND_FACTOR: u32 = 100;
-/// The codes of the parameter rules that have bounds. Shape rules start at `SHAPES`.
+/// `InvalidParameter` stores one of these three in `Refusal::rule`, or else `OTHER_BASE` plus a rule number.
 const RANGE: u32 = 1;
 const TOO_LONG: u32 = 2;
 const TOO_MANY: u32 = 3;
-const SHAPES: u32 = 100;
+const OTHER_BASE: u32 = 100;
 
 /// Generates both conversions from lines of `Variant { field: stored_field }`, followed by `= Code` if the
-/// stored code has another name. Each block starts with `[Variant] Enum`: the variant of [`Rejection`] that
-/// wraps the enum, and the enum.
+/// stored code keeps an older name. A block `[Kv] KvRejection` lists the variants that `Rejection::Kv` wraps;
+/// `[]` means `Rejection` itself.
 macro_rules! rejections {
     ($($outer:tt $enum:ident { $($variant:ident { $($field:ident: $stored:ident),* } $(= $code:ident)?)+ })+) => {
         pub(super) fn to_stored(rejection: &Rejection) -> v1::Refusal {
@@ -65,13 +67,14 @@ macro_rules! rejections {
 rejections! {
     [] Rejection {
         ClientUnknown { client: client }
-        RequestBelowFloor { sequence: number, floor: bound } = RequestForgotten
+        // The client has acknowledged all results below the sequence number `floor`.
+        SequenceTooOld { sequence: number, floor: bound } = RequestForgotten
         ClientResultsLimit {} = ClientAnswersLimit
         ClientLimit {}
         FeatureLevel { needs: number, has: bound }
     }
     [Kv] KvRejection {
-        Compacted { floor: bound } = KvCompacted
+        Compacted { floor: bound } = KvCompacted // `floor` is the compact revision.
         FutureRevision { revision: number } = KvFutureRevision
         KeyNotFound {} = KvKeyNotFound
         LeaseNotFound { lease: number } = KvLeaseNotFound
@@ -134,7 +137,7 @@ fn invalid_parameter_to_stored(parameter: &str, rule: &ParameterRule) -> v1::Ref
         ParameterRule::Range { min, max } => (RANGE, min, max),
         ParameterRule::TooLong { max } => (TOO_LONG, 0, max),
         ParameterRule::TooMany { max } => (TOO_MANY, 0, max),
-        ParameterRule::Shape(rule) => (SHAPES + rule.number(), 0, 0),
+        ParameterRule::Value(rule) => (OTHER_BASE + rule.number(), 0, 0),
     };
     v1::Refusal {
         code: Code::InvalidParameter.into(),
@@ -152,7 +155,7 @@ fn invalid_parameter_from_stored(stored: v1::Refusal) -> Option<Rejection> {
         RANGE => ParameterRule::Range { min, max },
         TOO_LONG => ParameterRule::TooLong { max },
         TOO_MANY => ParameterRule::TooMany { max },
-        shape => ParameterRule::Shape(ShapeRule::from_number(shape.checked_sub(SHAPES)?)?),
+        code => ParameterRule::Value(ValueRule::from_number(code.checked_sub(OTHER_BASE)?)?),
     };
     let parameter = stored.name;
     Some(InvalidParameter { parameter, rule }.into())

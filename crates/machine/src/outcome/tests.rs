@@ -12,14 +12,13 @@ use quorate_kv::{
     KeyRow, KvAlarmKind, KvAuthRule, KvRangeResult, KvRejection, KvResult, KvResultKind, KvTxnReply,
     KvTxnResult,
 };
-use quorate_state::{InvalidParameter, ParameterRule, Row, ShapeRule};
+use quorate_state::{InvalidParameter, ParameterRule, Row, ValueRule};
 use quorate_types::{ClientId, Epoch, LogTime, Revision};
 
 use super::*;
 use crate::rejection::Rejection;
 
-/// A list of values of different types, each converted with `Into`.
-macro_rules! convert {
+macro_rules! vec_into {
     ($($value:expr;)+) => { vec![$($value.into()),+] };
 }
 
@@ -28,7 +27,7 @@ fn replies() -> Vec<Reply> {
         virtual_channel: "q-dml_0_2v0".into(),
         physical_channel: "q-dml_0".into(),
     };
-    convert! {
+    vec_into! {
         CoordinatorReply::DatabaseCreated { id: DatabaseId(2) };
         CoordinatorReply::DatabaseDropped { existed: true };
         CoordinatorReply::DatabaseAltered;
@@ -83,18 +82,18 @@ fn kv_reply() -> KvTxnReply {
             lease: -5,
         }),
     };
-    let at = |kind| KvResult {
+    let result = |kind| KvResult {
         revision: Revision(4),
         kind,
     };
     let nested = KvTxnResult {
         succeeded: false,
         results: vec![
-            at(KvResultKind::Put { before: None }),
-            at(KvResultKind::Put {
+            result(KvResultKind::Put { before: None }),
+            result(KvResultKind::Put {
                 before: Some(row("a")),
             }),
-            at(KvResultKind::Delete {
+            result(KvResultKind::Delete {
                 deleted: 2,
                 before: vec![row("a"), row("b")],
             }),
@@ -110,7 +109,10 @@ fn kv_reply() -> KvTxnReply {
         revision: Revision(4),
         result: KvTxnResult {
             succeeded: true,
-            results: vec![at(KvResultKind::Range(ranged)), at(KvResultKind::Txn(nested))],
+            results: vec![
+                result(KvResultKind::Range(ranged)),
+                result(KvResultKind::Txn(nested)),
+            ],
         },
     }
 }
@@ -119,7 +121,7 @@ fn rejections() -> Vec<Rejection> {
     let name = || String::from("n");
     let database = || String::from("d");
     let collection = || String::from("c");
-    let mut all: Vec<Rejection> = convert! {
+    let mut all: Vec<Rejection> = vec_into! {
         InvalidParameter::new("p", ParameterRule::Range { min: 1, max: u64::MAX });
         InvalidParameter::new("p", ParameterRule::TooLong { max: 9 });
         InvalidParameter::new("p", ParameterRule::TooMany { max: 9 });
@@ -164,7 +166,7 @@ fn rejections() -> Vec<Rejection> {
         CoordinatorRejection::SegmentBinlogLimit { segment: SegmentId(1) };
         CoordinatorRejection::IndexNotFound { collection: collection(), name: name() };
         Rejection::ClientUnknown { client: ClientId(u128::MAX) };
-        Rejection::RequestBelowFloor { sequence: 1, floor: 2 };
+        Rejection::SequenceTooOld { sequence: 1, floor: 2 };
         Rejection::ClientResultsLimit;
         Rejection::ClientLimit;
         Rejection::FeatureLevel { needs: 2, has: 1 };
@@ -177,7 +179,7 @@ fn rejections() -> Vec<Rejection> {
         KvRejection::Alarm { kind: KvAlarmKind::Corrupt };
     };
     for &kind in NameKind::ALL {
-        all.extend(for_each(NameRule::ALL, |rule| {
+        all.extend(reject_each(NameRule::ALL, |rule| {
             CoordinatorRejection::InvalidName {
                 kind,
                 name: name(),
@@ -185,31 +187,31 @@ fn rejections() -> Vec<Rejection> {
             }
         }));
     }
-    all.extend(for_each(SchemaRule::ALL, |rule| {
+    all.extend(reject_each(SchemaRule::ALL, |rule| {
         CoordinatorRejection::InvalidSchema { field: name(), rule }
     }));
-    all.extend(for_each(IndexRule::ALL, |rule| {
+    all.extend(reject_each(IndexRule::ALL, |rule| {
         CoordinatorRejection::InvalidIndex { name: name(), rule }
     }));
-    all.extend(for_each(IndexConflict::ALL, |why| {
+    all.extend(reject_each(IndexConflict::ALL, |why| {
         CoordinatorRejection::IndexExists {
             collection: collection(),
             name: name(),
             why,
         }
     }));
-    all.extend(for_each(KvAuthRule::ALL, |rule| rule));
-    all.extend(for_each(ShapeRule::ALL, |rule| {
-        InvalidParameter::shape("p", rule)
+    all.extend(reject_each(KvAuthRule::ALL, |rule| rule));
+    all.extend(reject_each(ValueRule::ALL, |rule| {
+        InvalidParameter::breaks("p", rule)
     }));
-    all.extend(for_each(AliasConflict::ALL, |why| {
+    all.extend(reject_each(AliasConflict::ALL, |why| {
         CoordinatorRejection::CollectionAliasConflict {
             database: database(),
             name: name(),
             why,
         }
     }));
-    all.extend(for_each(PartitionProtection::ALL, |why| {
+    all.extend(reject_each(PartitionProtection::ALL, |why| {
         CoordinatorRejection::PartitionProtected {
             collection: collection(),
             name: name(),
@@ -219,7 +221,7 @@ fn rejections() -> Vec<Rejection> {
     all
 }
 
-fn for_each<C: Copy, R: Into<Rejection>>(codes: &[C], reject: impl Fn(C) -> R) -> Vec<Rejection> {
+fn reject_each<C: Copy, R: Into<Rejection>>(codes: &[C], reject: impl Fn(C) -> R) -> Vec<Rejection> {
     codes.iter().map(|code| reject(*code).into()).collect()
 }
 

@@ -24,12 +24,11 @@ pub(crate) fn split(record: Bytes) -> impl Iterator<Item = Bytes> {
     })
 }
 
-/// The parts of a record that were read so far.
 #[derive(Default)]
 pub(crate) struct Parts(Option<Vec<u8>>);
 
 impl Parts {
-    /// Returns the whole record after its last part.
+    /// Buffers a part. Returns the reassembled record once its last part has been added.
     pub(crate) fn add(&mut self, part: &v1::SnapshotPart) -> Option<Bytes> {
         self.0.get_or_insert_default().extend_from_slice(&part.data);
         self.0.take_if(|_| part.is_last).map(Bytes::from)

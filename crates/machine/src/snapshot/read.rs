@@ -39,12 +39,12 @@ pub enum RestoreError<E> {
         #[source]
         source: OpenError,
     },
-    /// A record has a part that is invalid or unknown to this build.
+    /// A record has content that is invalid or unknown to this build.
     #[error("record {record} of the snapshot has {what}")]
     Malformed {
         /// The index of the record, from 0.
         record: u64,
-        /// A description of that part.
+        /// A description of that content.
         what: &'static str,
     },
     /// The stream ended before its trailer.
@@ -154,7 +154,7 @@ impl Records {
 struct Reader {
     sum: StreamChecksum,
     header: Option<v1::SnapshotHeader>,
-    /// The rank of the last record's kind, which must not decrease.
+    /// The position of the last record's kind in the required order (see `add`), which must not decrease.
     kind: u8,
     meta: PartialKeyspace<Packed>,
     kv: PartialKeyspace<SharedRows>,
@@ -177,7 +177,6 @@ struct PartialKeyspace<S> {
 }
 
 impl Reader {
-    /// Adds a record, or returns what is wrong with it.
     fn add(&mut self, record: Record) -> Result<(), &'static str> {
         let kind = match &record {
             Record::Header(_) => 1,
@@ -224,17 +223,19 @@ impl Reader {
     }
 
     fn add_header(&mut self, header: v1::SnapshotHeader) -> Result<(), &'static str> {
-        let wanted = [
+        let expected = [
             (FEATURE_LEVEL_FIRST, KeyspaceTag::Meta),
             (feature::KV, KeyspaceTag::Kv),
             (feature::KV_LEASES, KeyspaceTag::Leases),
             (feature::KV_AUTH, KeyspaceTag::Auth),
         ];
-        let wanted = wanted.iter().filter(|(level, _)| header.feature_level >= *level);
-        let wanted = wanted.map(|(_, tag)| tag.number());
+        let expected = expected
+            .iter()
+            .filter(|(level, _)| header.feature_level >= *level);
+        let expected = expected.map(|(_, tag)| tag.number());
         // `finish` reports an unsupported feature level, with its number.
         let is_newer = header.feature_level > FEATURE_LEVEL_MAX;
-        if !is_newer && !wanted.eq(header.keyspaces.iter().map(|space| space.keyspace)) {
+        if !is_newer && !expected.eq(header.keyspaces.iter().map(|space| space.keyspace)) {
             return Err(UNKNOWN_KEYSPACE);
         }
         self.header = Some(header);
@@ -307,7 +308,7 @@ impl Reader {
     }
 
     fn finish<E>(mut self, trust: Trust) -> Result<State, RestoreError<E>> {
-        // Free this before the version index is built, which is when memory peaks.
+        // Free this map before the version index is built, which is when memory peaks.
         self.kv.latest.clear();
         let records = self.sum.records;
         let (Some(header), Some(trailer)) = (self.header, self.trailer) else {
@@ -435,7 +436,7 @@ impl<S: RowStorage> PartialKeyspace<S> {
     }
 
     /// Makes the change share its key and rows with the state and with the previous change, as it did
-    /// originally. The quota assumes this sharing.
+    /// originally. The memory quota assumes this sharing.
     fn share_memory(&mut self, mut change: Change) -> Change {
         let (known, latest) = self.latest.get_key_value(&change.key).unzip();
         if let Some(key) = known.or_else(|| self.rows.stored_key(&change.key)) {

@@ -15,7 +15,6 @@ pub(crate) struct StreamChecksum {
     pub(crate) rows: u64,
     pub(crate) changes: u64,
     pub(crate) clients: u64,
-    /// The number of cached results.
     pub(crate) results: u64,
     hash: Xxh3,
 }

@@ -1,5 +1,5 @@
-//! Writes a state as records, lazily and from a clone, so that writes can continue. Rows are released once
-//! they are written, because rows that change while the clone refers to them are in memory twice.
+//! Writes a state as snapshot records, lazily and from a clone, so that commands can still be applied. The
+//! clone drops each row once it is written, because a row that changes meanwhile is in memory twice.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -20,12 +20,13 @@ use crate::clients::Clients;
 use crate::digest;
 use crate::state::State;
 
-/// The header omits the compacted revision's changes above this size, so that it is never split.
+/// The header carries the changes made at the compact revision, unless they exceed this size. This keeps the
+/// header within one record.
 const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
     let (mut rows, mut changes, mut keyspaces) = (VecDeque::new(), VecDeque::new(), Vec::new());
-    for space in spaces(state) {
+    for space in keyspace_parts(state) {
         rows.push_back((space.tag, space.rows.peekable()));
         let sets = Changes {
             sets: space.changes,
@@ -86,7 +87,7 @@ type StoredRows = Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send>;
 struct KeyspaceParts {
     tag: KeyspaceTag,
     revision: Revision,
-    floor: Revision,
+    floor: Revision, // The oldest revision in the history.
     rows: StoredRows,
     changes: HistoryIter,
 }
@@ -104,7 +105,7 @@ impl KeyspaceParts {
 }
 
 /// The keyspaces that exist at the state's feature level, in tag order.
-fn spaces(state: &State) -> impl Iterator<Item = KeyspaceParts> {
+fn keyspace_parts(state: &State) -> impl Iterator<Item = KeyspaceParts> {
     let has = |level| state.metadata().counters.feature_level >= level;
     let keys = has(feature::KV).then(|| KeyspaceParts::new(state.kv.rows()));
     let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::new(state.kv.leases()));
@@ -113,7 +114,6 @@ fn spaces(state: &State) -> impl Iterator<Item = KeyspaceParts> {
     std::iter::once(meta).chain(keys).chain(leases).chain(auth)
 }
 
-/// The kind of record to write next.
 #[derive(Clone, Copy)]
 enum Stage {
     Header,
@@ -148,9 +148,7 @@ impl Stage {
 struct Writer {
     stage: Stage,
     sum: StreamChecksum,
-    /// The digest of the whole state.
     digest: u128,
-    /// `None` once it has been written.
     header: Option<Record>,
     /// The rows that remain to be written, by keyspace.
     rows: VecDeque<(KeyspaceTag, Peekable<StoredRows>)>,
@@ -234,7 +232,7 @@ impl Writer {
             }
             batch.items.push(v1::StoredClient {
                 client: id.to_stored(),
-                floor: client.floor,
+                floor: client.floor, // The lowest unacknowledged sequence number.
                 last_used_ms: client.last_used.0,
             });
             self.last_client = Some(id);
@@ -301,7 +299,6 @@ impl Writer {
     }
 }
 
-/// The items of one record.
 struct Batch<T> {
     items: Vec<T>,
     bytes: usize,

@@ -10,11 +10,11 @@ use crate::fixture::{TestMachine, create};
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
-fn log() -> TestMachine {
-    let mut log = TestMachine::new();
+fn new_node() -> TestMachine {
+    let mut node = TestMachine::new();
     let level = feature::ETCD_OPERATIONS;
-    assert!(log.apply(&Command::RaiseFeatureLevel { level }).is_ok());
-    log
+    assert!(node.apply(&Command::RaiseFeatureLevel { level }).is_ok());
+    node
 }
 
 fn set(kind: KvAlarmKind, member: u64, active: bool) -> Command {
@@ -22,8 +22,8 @@ fn set(kind: KvAlarmKind, member: u64, active: bool) -> Command {
     Command::Kv(KvCommand::SetAlarm { alarm, active })
 }
 
-/// The names of the commands that an alarm blocks.
-fn blocked(log: &mut TestMachine) -> Vec<&'static str> {
+/// Applies one command of each kind, and returns the names of those that an alarm rejected.
+fn blocked(node: &mut TestMachine) -> Vec<&'static str> {
     let txn = |op| {
         Command::from(KvTxn {
             success: vec![op],
@@ -52,33 +52,33 @@ fn blocked(log: &mut TestMachine) -> Vec<&'static str> {
     ];
     let blocked = commands
         .into_iter()
-        .filter(|(_, command)| matches!(log.apply(command), Err(Rejection::Kv(KvRejection::Alarm { .. }))));
+        .filter(|(_, command)| matches!(node.apply(command), Err(Rejection::Kv(KvRejection::Alarm { .. }))));
     blocked.map(|(name, _)| name).collect()
 }
 
 #[test]
 fn alarms_block_writes_until_the_last_one_is_cleared() {
-    let mut log = log();
-    let growth = &["put", "grant"][..];
+    let mut node = new_node();
+    let growing_writes = &["put", "grant"][..];
     let writes = &["put", "grant", "delete", "revoke", "compact"][..];
     let steps = [
         (set(NoSpace, 1, false), false, &[][..]),
-        (set(NoSpace, 1, true), false, growth),
-        (set(NoSpace, 1, true), true, growth),
+        (set(NoSpace, 1, true), false, growing_writes),
+        (set(NoSpace, 1, true), true, growing_writes),
         (set(Corrupt, 0, true), false, writes),
         (set(NoSpace, 2, true), false, writes),
-        (set(Corrupt, 0, false), true, growth),
-        (set(NoSpace, 1, false), true, growth),
+        (set(Corrupt, 0, false), true, growing_writes),
+        (set(NoSpace, 1, false), true, growing_writes),
         (set(NoSpace, 2, false), true, &[][..]),
     ];
     for (command, was_active, want) in steps {
         assert_eq!(
-            log.apply(&command),
+            node.apply(&command),
             Ok(Reply::Kv(KvReply::AlarmSet { was_active }))
         );
-        assert_eq!(blocked(&mut log), want, "after {command:?}");
+        assert_eq!(blocked(&mut node), want, "after {command:?}");
     }
-    assert!(log.machine.image().kv_alarms().is_empty());
+    assert!(node.machine.image().kv_alarms().is_empty());
 }
 
 #[test]
@@ -89,10 +89,10 @@ fn alarms_are_bounded_and_need_their_feature_level() {
     assert_eq!(old.machine.image().supports(&command), Err(too_low.clone()));
     assert_eq!(old.apply(&command), Err(too_low));
 
-    let mut log = log();
+    let mut node = new_node();
     for member in 0..KV_ALARMS_MAX as u64 {
-        assert!(log.apply(&set(NoSpace, member, true)).is_ok());
+        assert!(node.apply(&set(NoSpace, member, true)).is_ok());
     }
-    assert!(log.apply(&command).is_err());
-    assert_eq!(log.machine.image().kv_alarms().len(), KV_ALARMS_MAX);
+    assert!(node.apply(&command).is_err());
+    assert_eq!(node.machine.image().kv_alarms().len(), KV_ALARMS_MAX);
 }

@@ -106,20 +106,20 @@ fn as_user(user: &str, revision: u64, command: Command) -> Command {
     Command::AsUser(KvCaller { user, revision }, Box::new(command))
 }
 
-fn log() -> TestMachine {
-    let mut log = TestMachine::new();
-    assert!(log.apply(&Command::RaiseFeatureLevel { level: 4 }).is_ok());
-    log
+fn new_node() -> TestMachine {
+    let mut node = TestMachine::new();
+    assert!(node.apply(&Command::RaiseFeatureLevel { level: 4 }).is_ok());
+    node
 }
 
 /// Applies a change, and returns its outcome and the auth revision after it.
-fn apply_change(log: &mut TestMachine, change: KvAuthChange) -> (Outcome, u64) {
-    let outcome = log.apply(&Command::from(change));
-    (outcome, log.machine.image().kv_auth().revision())
+fn apply_change(node: &mut TestMachine, change: KvAuthChange) -> (Outcome, u64) {
+    let outcome = node.apply(&Command::from(change));
+    (outcome, node.machine.image().kv_auth().revision())
 }
 
-fn image(log: &TestMachine) -> Image {
-    log.machine.image()
+fn image(node: &TestMachine) -> Image {
+    node.machine.image()
 }
 
 #[test]
@@ -159,17 +159,17 @@ fn changes_are_validated_and_increment_the_auth_revision() {
         (remove_user("unknown"), Err(KvAuthRule::UserNotFound)),
         (KvAuthChange::Disable, Ok(13)),
     ];
-    let mut log = log();
+    let mut node = new_node();
     for (change, want) in steps {
         let case = format!("{change:?}");
-        let before = image(&log).kv_auth().revision();
-        let (outcome, revision) = apply_change(&mut log, change);
+        let before = image(&node).kv_auth().revision();
+        let (outcome, revision) = apply_change(&mut node, change);
         match want {
             Ok(want) => assert_eq!((outcome.is_ok(), revision), (true, want), "{case}"),
             Err(rule) => assert_eq!((outcome, revision), (Err(rule.into()), before), "{case}"),
         }
     }
-    let image = image(&log);
+    let image = image(&node);
     assert_eq!(
         image.kv_revision(),
         Revision(1),
@@ -187,7 +187,8 @@ fn changes_are_validated_and_increment_the_auth_revision() {
             (ReadWrite, b"b", b"c")
         ]
     );
-    let entry = image.kv_auth().user("ann").expect("added");
+    // `since` is the auth revision of the last password change.
+    let entry = image.kv_auth().user("ann").expect("ann was added");
     assert_eq!((&entry.roles[..], entry.since), (&[named("r")][..], 13));
     assert_eq!(entry.password, password("x"));
     let without_permission = KvAuthChange::GrantPermission {
@@ -195,14 +196,15 @@ fn changes_are_validated_and_increment_the_auth_revision() {
         permission: None,
     };
     assert_eq!(
-        apply_change(&mut log, without_permission).0,
+        apply_change(&mut node, without_permission).0,
         Err(KvAuthRule::PermissionNotGiven.into())
     );
 }
 
-/// A log with authentication enabled at auth revision 7, and a user `ann` that may write the key `k`.
-fn enabled() -> TestMachine {
-    let mut log = log();
+/// A state machine with authentication enabled at auth revision 7, and a user `ann` that may write the key
+/// `k`.
+fn auth_enabled_node() -> TestMachine {
+    let mut node = new_node();
     for change in [
         new_user("root"),
         add_to_role("root", "root"),
@@ -210,84 +212,84 @@ fn enabled() -> TestMachine {
         allow("writes", KvAccess::Write, "k", ""),
         new_user("ann"),
     ] {
-        assert!(apply_change(&mut log, change).0.is_ok());
+        assert!(apply_change(&mut node, change).0.is_ok());
     }
-    assert!(log.apply(&Command::from(add_to_role("ann", "writes"))).is_ok());
-    let (outcome, revision) = apply_change(&mut log, enable_auth(1));
+    assert!(node.apply(&Command::from(add_to_role("ann", "writes"))).is_ok());
+    let (outcome, revision) = apply_change(&mut node, enable_auth(1));
     assert_eq!((outcome.is_ok(), revision), (true, 7));
-    log
+    node
 }
 
 #[test]
-fn commands_need_permission_while_auth_is_enabled() {
+fn commands_need_permission_while_auth_is_auth_enabled_node() {
     let denied = |rule: KvAuthRule| Err(rule.into());
-    let mut log = enabled();
-    assert_eq!(log.apply(&put("k")), denied(KvAuthRule::UserEmpty));
+    let mut node = auth_enabled_node();
+    assert_eq!(node.apply(&put("k")), denied(KvAuthRule::UserEmpty));
     assert_eq!(
-        log.apply(&as_user("ann", 6, put("k"))),
+        node.apply(&as_user("ann", 6, put("k"))),
         denied(KvAuthRule::OldRevision)
     );
     assert_eq!(
-        log.apply(&as_user("unknown", 7, put("k"))),
+        node.apply(&as_user("unknown", 7, put("k"))),
         denied(KvAuthRule::OldRevision)
     );
-    assert!(log.apply(&as_user("ann", 7, put("k"))).is_ok());
+    assert!(node.apply(&as_user("ann", 7, put("k"))).is_ok());
     assert_eq!(
-        log.apply(&as_user("ann", 7, put("l"))),
+        node.apply(&as_user("ann", 7, put("l"))),
         denied(KvAuthRule::PermissionDenied)
     );
-    assert!(log.apply(&as_user("root", 7, put("l"))).is_ok());
+    assert!(node.apply(&as_user("root", 7, put("l"))).is_ok());
     let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
-    assert_eq!(log.apply(&grant), denied(KvAuthRule::UserEmpty));
-    assert!(log.apply(&as_user("ann", 7, grant)).is_ok());
+    assert_eq!(node.apply(&grant), denied(KvAuthRule::UserEmpty));
+    assert!(node.apply(&as_user("ann", 7, grant)).is_ok());
     let revoke = Command::Kv(KvCommand::RevokeLease { lease: 1 });
-    assert_eq!(log.apply(&revoke), denied(KvAuthRule::UserEmpty));
-    assert!(log.apply(&as_user("ann", 7, revoke)).is_ok());
+    assert_eq!(node.apply(&revoke), denied(KvAuthRule::UserEmpty));
+    assert!(node.apply(&as_user("ann", 7, revoke)).is_ok());
     let add = Command::from(new_user("bob"));
-    assert_eq!(log.apply(&add), denied(KvAuthRule::UserEmpty));
+    assert_eq!(node.apply(&add), denied(KvAuthRule::UserEmpty));
     assert_eq!(
-        log.apply(&as_user("ann", 7, add.clone())),
+        node.apply(&as_user("ann", 7, add.clone())),
         denied(KvAuthRule::PermissionDenied)
     );
-    assert!(log.apply(&as_user("root", 7, add)).is_ok());
-    assert!(log.apply(&create("books")).is_ok());
-    assert_eq!(image(&log).kv_revision(), Revision(3));
+    assert!(node.apply(&as_user("root", 7, add)).is_ok());
+    assert!(node.apply(&create("books")).is_ok());
+    assert_eq!(image(&node).kv_revision(), Revision(3));
 }
 
 #[test]
 fn internal_commands_need_no_permission() {
-    let mut log = enabled();
+    let mut node = auth_enabled_node();
     let grant = Command::Kv(KvCommand::GrantLease { lease: 1, ttl_s: 60 });
-    assert!(log.apply(&as_user("root", 7, grant)).is_ok());
+    assert!(node.apply(&as_user("root", 7, grant)).is_ok());
     let mut leased = put("l");
     if let Command::Kv(KvCommand::Txn(txn)) = &mut leased
         && let Some(KvOp::Put(put)) = txn.success.first_mut()
     {
         put.lease = 1;
     }
-    assert!(log.apply(&as_user("root", 7, leased)).is_ok());
+    assert!(node.apply(&as_user("root", 7, leased)).is_ok());
     // An expiry is an internal command, and has no caller.
-    let grants = vec![image(&log).kv_lease(1).expect("granted").grant];
+    let grants = vec![image(&node).kv_lease(1).expect("the lease exists").grant];
     assert!(
-        log.apply(&Command::Kv(KvCommand::ExpireLeases { grants }))
+        node.apply(&Command::Kv(KvCommand::ExpireLeases { grants }))
             .is_ok()
     );
-    assert_eq!(image(&log).kv_lease(1), None);
+    assert_eq!(image(&node).kv_lease(1), None);
     assert_eq!(
-        image(&log).kv_revision(),
+        image(&node).kv_revision(),
         Revision(3),
         "the leased key is deleted"
     );
     assert!(
-        log.apply(&Command::Kv(KvCommand::Compact { revision: 3 }))
+        node.apply(&Command::Kv(KvCommand::Compact { revision: 3 }))
             .is_ok()
     );
-    assert_eq!(image(&log).kv_compacted(), Revision(3));
+    assert_eq!(image(&node).kv_compacted(), Revision(3));
 }
 
 #[test]
-fn root_is_protected_while_auth_is_enabled() {
-    let mut log = enabled();
+fn root_is_protected_while_auth_is_auth_enabled_node() {
+    let mut node = auth_enabled_node();
     let root = |change| as_user("root", 7, Command::from(change));
     for change in [
         remove_user("root"),
@@ -296,27 +298,27 @@ fn root_is_protected_while_auth_is_enabled() {
     ] {
         let case = format!("{change:?}");
         assert_eq!(
-            log.apply(&root(change)),
+            node.apply(&root(change)),
             Err(KvAuthRule::InvalidManagement.into()),
             "{case}"
         );
     }
     assert!(
-        log.apply(&root(enable_auth(2))).is_ok(),
+        node.apply(&root(enable_auth(2))).is_ok(),
         "enabling again is a no-op"
     );
-    let secret = |log: &TestMachine| image(log).kv_auth().secret().cloned();
-    assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![1; 32]))));
-    assert!(log.apply(&root(KvAuthChange::Disable)).is_ok());
-    assert!(log.apply(&put("k")).is_ok(), "permissions are no longer checked");
-    assert_eq!(apply_change(&mut log, enable_auth(3)).1, 8);
-    assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![3; 32]))));
+    let secret = |node: &TestMachine| image(node).kv_auth().secret().cloned();
+    assert_eq!(secret(&node), Some(KvSecret(Bytes::from(vec![1; 32]))));
+    assert!(node.apply(&root(KvAuthChange::Disable)).is_ok());
+    assert!(node.apply(&put("k")).is_ok(), "permissions are no longer checked");
+    assert_eq!(apply_change(&mut node, enable_auth(3)).1, 8);
+    assert_eq!(secret(&node), Some(KvSecret(Bytes::from(vec![3; 32]))));
     assert_eq!(
-        log.apply(&as_user("root", 7, put("k"))),
+        node.apply(&as_user("root", 7, put("k"))),
         Err(KvAuthRule::OldRevision.into()),
         "an earlier login is out of date"
     );
-    assert!(log.apply(&as_user("root", 8, put("k"))).is_ok());
+    assert!(node.apply(&as_user("root", 8, put("k"))).is_ok());
 }
 
 #[test]
@@ -330,14 +332,14 @@ fn permissions_are_checked_when_a_command_is_applied() {
     ];
     for (change, rule) in revocations {
         let case = format!("{change:?}");
-        let mut log = enabled();
-        assert!(log.apply(&as_user("ann", 7, put("k"))).is_ok());
+        let mut node = auth_enabled_node();
+        assert!(node.apply(&as_user("ann", 7, put("k"))).is_ok());
         assert!(
-            log.apply(&as_user("root", 7, Command::from(change))).is_ok(),
+            node.apply(&as_user("root", 7, Command::from(change))).is_ok(),
             "{case}"
         );
         assert_eq!(
-            log.apply(&as_user("ann", 7, put("k"))),
+            node.apply(&as_user("ann", 7, put("k"))),
             Err(rule.into()),
             "{case}"
         );
@@ -346,45 +348,45 @@ fn permissions_are_checked_when_a_command_is_applied() {
 
 #[test]
 fn auth_commands_are_rejected_below_their_feature_level() {
-    let mut log = TestMachine::new();
-    assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
+    let mut node = TestMachine::new();
+    assert!(node.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
     let rejection = Rejection::FeatureLevel { needs: 4, has: 3 };
-    assert_eq!(log.apply(&Command::from(new_user("a"))), Err(rejection.clone()));
-    assert_eq!(log.apply(&as_user("a", 1, put("k"))), Err(rejection));
-    assert!(log.apply(&put("k")).is_ok());
+    assert_eq!(node.apply(&Command::from(new_user("a"))), Err(rejection.clone()));
+    assert_eq!(node.apply(&as_user("a", 1, put("k"))), Err(rejection));
+    assert!(node.apply(&put("k")).is_ok());
 }
 
 #[test]
-fn names_and_numbers_are_bounded() {
-    let mut log = log();
+fn names_and_permissions_have_size_limits_and_a_passwordless_user_stays_so() {
+    let mut node = new_node();
     let long = "n".repeat(KV_AUTH_NAME_BYTES_MAX + 1);
     assert_eq!(
-        apply_change(&mut log, new_user(&long)).0,
+        apply_change(&mut node, new_user(&long)).0,
         Err(KvAuthRule::Limit.into())
     );
     assert_eq!(
-        apply_change(&mut log, new_role(&long)).0,
+        apply_change(&mut node, new_role(&long)).0,
         Err(KvAuthRule::Limit.into())
     );
-    assert!(apply_change(&mut log, new_user(&long[1..])).0.is_ok());
-    assert!(apply_change(&mut log, new_role("r")).0.is_ok());
+    assert!(apply_change(&mut node, new_user(&long[1..])).0.is_ok());
+    assert!(apply_change(&mut node, new_role("r")).0.is_ok());
     let large = "k".repeat(KV_PERMISSION_BYTES_PER_ROLE_MAX);
     assert!(
-        apply_change(&mut log, allow("r", KvAccess::Read, &large, ""))
+        apply_change(&mut node, allow("r", KvAccess::Read, &large, ""))
             .0
             .is_ok()
     );
     let one_more = allow("r", KvAccess::Read, "k", "");
-    assert_eq!(apply_change(&mut log, one_more).0, Err(KvAuthRule::Limit.into()));
+    assert_eq!(apply_change(&mut node, one_more).0, Err(KvAuthRule::Limit.into()));
     let no_password = KvAuthChange::AddUser {
         name: named("p"),
         no_password: true,
         password: password("x"),
     };
-    assert!(apply_change(&mut log, no_password).0.is_ok());
-    assert!(apply_change(&mut log, passwd("p", "x")).0.is_ok());
+    assert!(apply_change(&mut node, no_password).0.is_ok());
+    assert!(apply_change(&mut node, passwd("p", "x")).0.is_ok());
     assert_eq!(
-        image(&log)
+        image(&node)
             .kv_auth()
             .user("p")
             .and_then(|user| user.password.clone()),

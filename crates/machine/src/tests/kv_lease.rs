@@ -11,17 +11,17 @@ use crate::fixture::TestMachine;
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 
-fn log() -> TestMachine {
-    let mut log = TestMachine::new();
-    assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
-    log
+fn new_node() -> TestMachine {
+    let mut node = TestMachine::new();
+    assert!(node.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
+    node
 }
 
 fn grant(lease: i64) -> Command {
     Command::Kv(KvCommand::GrantLease { lease, ttl_s: 5 })
 }
 
-fn run(ops: Vec<KvOp>) -> Command {
+fn txn(ops: Vec<KvOp>) -> Command {
     Command::from(KvTxn {
         success: ops,
         ..KvTxn::default()
@@ -29,58 +29,58 @@ fn run(ops: Vec<KvOp>) -> Command {
 }
 
 fn put(key: &'static str, lease: i64) -> Command {
-    run(vec![KvOp::Put(KvPut {
+    txn(vec![KvOp::Put(KvPut {
         key: Bytes::from_static(key.as_bytes()),
         lease,
         ..KvPut::default()
     })])
 }
 
-fn keys(log: &TestMachine, lease: i64) -> Vec<String> {
-    let image = log.machine.image();
+fn keys(node: &TestMachine, lease: i64) -> Vec<String> {
+    let image = node.machine.image();
     let keys = image.kv_lease_keys(lease);
     keys.map(|key| String::from_utf8_lossy(key).into_owned())
         .collect()
 }
 
-fn revision(log: &TestMachine) -> u64 {
-    assert!(log.machine.image().audit().is_ok());
-    log.machine.image().kv_revision().0
+fn revision(node: &TestMachine) -> u64 {
+    assert!(node.machine.image().audit().is_ok());
+    node.machine.image().kv_revision().0
 }
 
 #[test]
 fn revoking_a_lease_deletes_its_keys_in_one_revision() {
-    let mut log = log();
+    let mut node = new_node();
     assert_eq!(
-        log.apply(&grant(7)),
+        node.apply(&grant(7)),
         Ok(Reply::Kv(KvReply::LeaseGranted {
             revision: Revision(1)
         }))
     );
     for key in ["b", "a", "c"] {
-        assert!(log.apply(&put(key, 7)).is_ok());
+        assert!(node.apply(&put(key, 7)).is_ok());
     }
-    assert!(log.apply(&put("d", 0)).is_ok());
-    assert_eq!(keys(&log, 7), ["a", "b", "c"]);
+    assert!(node.apply(&put("d", 0)).is_ok());
+    assert_eq!(keys(&node, 7), ["a", "b", "c"]);
     assert_eq!(
-        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
+        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
         Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(6)
         }))
     );
-    assert_eq!((revision(&log), keys(&log, 7)), (6, vec![]));
+    assert_eq!((revision(&node), keys(&node, 7)), (6, vec![]));
     assert_eq!(
-        log.apply(&put("a", 7)),
+        node.apply(&put("a", 7)),
         Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 })),
         "the lease was revoked"
     );
     assert_eq!(
-        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
+        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 7 })),
         Err(Rejection::Kv(KvRejection::LeaseNotFound { lease: 7 }))
     );
-    assert!(log.apply(&grant(8)).is_ok());
+    assert!(node.apply(&grant(8)).is_ok());
     assert_eq!(
-        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 8 })),
+        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 8 })),
         Ok(Reply::Kv(KvReply::LeaseRevoked {
             revision: Revision(6)
         })),
@@ -90,16 +90,16 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
 
 #[test]
 fn a_key_has_the_lease_of_its_last_write() {
-    let mut log = log();
-    assert!(log.apply(&grant(1)).is_ok());
-    assert!(log.apply(&grant(2)).is_ok());
-    assert!(log.apply(&put("a", 1)).is_ok());
-    assert!(log.apply(&put("b", 1)).is_ok());
-    assert!(log.apply(&put("c", 1)).is_ok());
-    assert!(log.apply(&put("a", 2)).is_ok());
-    assert!(log.apply(&put("b", 0)).is_ok());
+    let mut node = new_node();
+    assert!(node.apply(&grant(1)).is_ok());
+    assert!(node.apply(&grant(2)).is_ok());
+    assert!(node.apply(&put("a", 1)).is_ok());
+    assert!(node.apply(&put("b", 1)).is_ok());
+    assert!(node.apply(&put("c", 1)).is_ok());
+    assert!(node.apply(&put("a", 2)).is_ok());
+    assert!(node.apply(&put("b", 0)).is_ok());
     assert_eq!(
-        (keys(&log, 1), keys(&log, 2)),
+        (keys(&node, 1), keys(&node, 2)),
         (vec!["c".into()], vec!["a".into()])
     );
     let kept = KvOp::Put(KvPut {
@@ -107,62 +107,65 @@ fn a_key_has_the_lease_of_its_last_write() {
         ignore_lease: true,
         ..KvPut::default()
     });
-    assert!(log.apply(&run(vec![kept])).is_ok());
-    assert_eq!(keys(&log, 2), ["a"]);
+    assert!(node.apply(&txn(vec![kept])).is_ok());
+    assert_eq!(keys(&node, 2), ["a"]);
     let delete = KvOp::Delete(KvDelete {
         key: Bytes::from_static(b"a"),
         ..KvDelete::default()
     });
-    assert!(log.apply(&run(vec![delete])).is_ok());
-    assert_eq!(keys(&log, 2), [""; 0]);
-    assert_eq!(revision(&log), 8);
+    assert!(node.apply(&txn(vec![delete])).is_ok());
+    assert_eq!(keys(&node, 2), [""; 0]);
+    assert_eq!(revision(&node), 8);
 }
 
 #[test]
-fn expiry_ends_only_the_grant_that_it_names() {
-    let mut log = log();
-    let granted = |log: &TestMachine, lease| log.machine.image().kv_lease(lease).map(|lease| lease.grant);
+fn expiry_skips_a_lease_that_was_revoked_and_granted_again() {
+    let mut node = new_node();
+    let granted = |node: &TestMachine, lease| node.machine.image().kv_lease(lease).map(|lease| lease.grant);
     for lease in [1, 2, 3] {
-        assert!(log.apply(&grant(lease)).is_ok());
+        assert!(node.apply(&grant(lease)).is_ok());
     }
-    assert!(log.apply(&put("a", 1)).is_ok());
-    assert!(log.apply(&put("b", 2)).is_ok());
-    let grants: Vec<_> = [1, 2, 3].into_iter().filter_map(|id| granted(&log, id)).collect();
+    assert!(node.apply(&put("a", 1)).is_ok());
+    assert!(node.apply(&put("b", 2)).is_ok());
+    let grants: Vec<_> = [1, 2, 3]
+        .into_iter()
+        .filter_map(|id| granted(&node, id))
+        .collect();
     assert!(
-        log.apply(&Command::Kv(KvCommand::RevokeLease { lease: 2 }))
+        node.apply(&Command::Kv(KvCommand::RevokeLease { lease: 2 }))
             .is_ok()
     );
-    assert!(log.apply(&grant(2)).is_ok());
-    assert!(log.apply(&put("b", 2)).is_ok());
-    assert_eq!(revision(&log), 5);
+    assert!(node.apply(&grant(2)).is_ok());
+    assert!(node.apply(&put("b", 2)).is_ok());
+    assert_eq!(revision(&node), 5);
     let expire = Command::Kv(KvCommand::ExpireLeases { grants });
-    assert_eq!(log.apply(&expire), Ok(Reply::LeasesExpired { count: 2 }));
-    assert_eq!((keys(&log, 1), keys(&log, 2)), (vec![], vec!["b".into()]));
-    assert_eq!((granted(&log, 1), granted(&log, 3)), (None, None));
-    assert_eq!(revision(&log), 6);
-    assert_eq!(log.apply(&expire), Ok(Reply::LeasesExpired { count: 0 }));
+    assert_eq!(node.apply(&expire), Ok(Reply::LeasesExpired { count: 2 }));
+    assert_eq!((keys(&node, 1), keys(&node, 2)), (vec![], vec!["b".into()]));
+    assert_eq!((granted(&node, 1), granted(&node, 3)), (None, None));
+    assert_eq!(revision(&node), 6);
+    assert_eq!(node.apply(&expire), Ok(Reply::LeasesExpired { count: 0 }));
 }
 
 #[test]
 fn each_expired_lease_creates_its_own_revision() {
-    let mut log = log();
+    let mut node = new_node();
     for (lease, key) in [(1, "a"), (2, "b")] {
-        assert!(log.apply(&grant(lease)).is_ok());
-        assert!(log.apply(&put(key, lease)).is_ok());
+        assert!(node.apply(&grant(lease)).is_ok());
+        assert!(node.apply(&put(key, lease)).is_ok());
     }
-    let image = log.machine.image();
+    let image = node.machine.image();
     let grants = image.kv_leases().iter().map(|lease| lease.grant).collect();
     assert!(
-        log.apply(&Command::Kv(KvCommand::ExpireLeases { grants }))
+        node.apply(&Command::Kv(KvCommand::ExpireLeases { grants }))
             .is_ok()
     );
-    assert_eq!(revision(&log), 5);
+    assert_eq!(revision(&node), 5);
 }
 
 #[test]
 fn invalid_grants_are_rejected_and_change_nothing() {
-    let mut log = log();
-    assert!(log.apply(&grant(7)).is_ok());
+    let mut node = new_node();
+    assert!(node.apply(&grant(7)).is_ok());
     let range = || {
         let (min, max) = (1, KV_LEASE_TTL_S_MAX);
         Rejection::from(InvalidParameter::new("ttl_s", ParameterRule::Range { min, max }))
@@ -174,15 +177,15 @@ fn invalid_grants_are_rejected_and_change_nothing() {
         (8, KV_LEASE_TTL_S_MAX + 1, range()),
     ];
     for (lease, ttl_s, want) in cases {
-        let before = log.machine.image().content_digest();
+        let before = node.machine.image().content_digest();
         assert_eq!(
-            log.apply(&Command::Kv(KvCommand::GrantLease { lease, ttl_s })),
+            node.apply(&Command::Kv(KvCommand::GrantLease { lease, ttl_s })),
             Err(want)
         );
-        assert_eq!(log.machine.image().content_digest(), before);
+        assert_eq!(node.machine.image().content_digest(), before);
     }
     for lease in [i64::MIN, i64::MAX, -1] {
-        assert!(log.apply(&grant(lease)).is_ok(), "any non-zero id is valid");
+        assert!(node.apply(&grant(lease)).is_ok(), "any non-zero id is valid");
     }
     let mut old_level = TestMachine::new();
     assert!(old_level.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());

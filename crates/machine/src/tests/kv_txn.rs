@@ -1,5 +1,6 @@
-//! Tests of etcd transactions. An expected result has the form `revision: succeeded`, then `revision result`
-//! for each operation. A key is shown as `key=value c<create revision> m<mod revision> v<version>`.
+//! Tests of etcd transactions. An expected result has the form `<revision>: <yes|no>` (whether the compares
+//! held), then `<revision> <result>` for each operation. `put over` is followed by the previous value, if
+//! any. A key is shown as `key=value c<create revision> m<mod revision> v<version>`.
 
 use bytes::Bytes;
 use quorate_kv::{
@@ -56,13 +57,13 @@ fn txn_of(ops: Vec<KvOp>) -> KvTxn {
     }
 }
 
-fn log() -> TestMachine {
-    let mut log = TestMachine::new();
-    assert!(log.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
-    log
+fn new_node() -> TestMachine {
+    let mut node = TestMachine::new();
+    assert!(node.apply(&Command::RaiseFeatureLevel { level: 2 }).is_ok());
+    node
 }
 
-fn row(row: &KeyRow) -> String {
+fn format_row(row: &KeyRow) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let KeyRow { key, row } = row;
     let (create, changed) = (row.create_revision, row.mod_revision);
@@ -75,7 +76,7 @@ fn row(row: &KeyRow) -> String {
 }
 
 fn format_result(result: &KvTxnResult) -> String {
-    let rows = |rows: &[KeyRow]| rows.iter().map(row).collect::<Vec<_>>().join(", ");
+    let rows = |rows: &[KeyRow]| rows.iter().map(format_row).collect::<Vec<_>>().join(", ");
     let format_op = |result: &KvResult| {
         let kind = match &result.kind {
             KvResultKind::Range(KvRangeResult { rows: found, .. }) => format!("got {}", rows(found)),
@@ -93,8 +94,8 @@ fn format_result(result: &KvTxnResult) -> String {
     )
 }
 
-fn apply_and_format(log: &mut TestMachine, txn: KvTxn) -> String {
-    match log.apply(&Command::from(txn)) {
+fn apply_and_format(node: &mut TestMachine, txn: KvTxn) -> String {
+    match node.apply(&Command::from(txn)) {
         Ok(Reply::Kv(KvReply::Txn(reply))) => format!("{}: {}", reply.revision, format_result(&reply.result)),
         other => format!("{other:?}"),
     }
@@ -102,7 +103,7 @@ fn apply_and_format(log: &mut TestMachine, txn: KvTxn) -> String {
 
 #[test]
 fn transactions_behave_as_in_etcd() {
-    let mut log = log();
+    let mut node = new_node();
     let version = |key, n| condition(key, KvRelation::Equal, KvOperand::Version(n));
     let steps: Vec<(&str, KvTxn, &str)> = vec![
         (
@@ -171,16 +172,16 @@ fn transactions_behave_as_in_etcd() {
         ),
     ];
     for (case, txn, want) in steps {
-        assert_eq!(apply_and_format(&mut log, txn), want, "{case}");
-        assert!(log.machine.image().audit().is_ok(), "{case}");
+        assert_eq!(apply_and_format(&mut node, txn), want, "{case}");
+        assert!(node.machine.image().audit().is_ok(), "{case}");
     }
 }
 
 #[test]
 fn rejected_transaction_writes_nothing() {
-    let mut log = log();
+    let mut node = new_node();
     assert_eq!(
-        apply_and_format(&mut log, txn_of(vec![put("a", "1")])),
+        apply_and_format(&mut node, txn_of(vec![put("a", "1")])),
         "2: yes 2 put over "
     );
     let missing = KvOp::Put(KvPut {
@@ -205,9 +206,9 @@ fn rejected_transaction_writes_nothing() {
     ];
     for (op, want) in cases {
         let nested = KvOp::Txn(txn_of(vec![op]));
-        let outcome = log.apply(&Command::from(txn_of(vec![put("b", "1"), nested])));
+        let outcome = node.apply(&Command::from(txn_of(vec![put("b", "1"), nested])));
         assert_eq!(outcome, Err(want));
-        let image = log.machine.image();
+        let image = node.machine.image();
         assert_eq!(image.kv_revision().0, 2);
     }
     // A branch that is not taken is not checked.
@@ -219,12 +220,12 @@ fn rejected_transaction_writes_nothing() {
         })],
         ..KvTxn::default()
     };
-    assert_eq!(apply_and_format(&mut log, txn), "2: yes ");
+    assert_eq!(apply_and_format(&mut node, txn), "2: yes ");
 }
 
 #[test]
 fn transactions_are_rejected_below_their_feature_level() {
-    let mut log = TestMachine::new();
-    let outcome = log.apply(&Command::from(txn_of(vec![put("a", "1")])));
+    let mut node = TestMachine::new();
+    let outcome = node.apply(&Command::from(txn_of(vec![put("a", "1")])));
     assert_eq!(outcome, Err(Rejection::FeatureLevel { needs: 2, has: 1 }));
 }

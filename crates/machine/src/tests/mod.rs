@@ -1,4 +1,4 @@
-//! Tests of commands that go through the log, with their feature levels and their callers.
+//! Tests of etcd commands as the state machine applies them, including feature level and permission checks.
 
 mod alarm;
 mod kv_auth;

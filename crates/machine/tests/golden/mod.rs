@@ -58,7 +58,7 @@ fn replay(level: u32) -> Machine {
 
 #[test]
 fn old_logs_replay_to_their_digests() {
-    record::once();
+    record::record_if_requested();
     for level in 1..=FEATURE_LEVEL_MAX {
         let image = replay(level).image();
         assert!(image.audit().is_ok());
@@ -68,8 +68,8 @@ fn old_logs_replay_to_their_digests() {
 }
 
 #[test]
-fn old_snapshots_restore_to_the_state_at_their_writing() {
-    record::once();
+fn old_snapshots_restore_to_the_replayed_state_and_encode_identically() {
+    record::record_if_requested();
     for level in 1..=FEATURE_LEVEL_MAX {
         let records = lines(&format!("v{level}.snapshot"))
             .iter()

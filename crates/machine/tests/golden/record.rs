@@ -22,7 +22,7 @@ use super::{hex, path};
 use crate::laws::generate::{Step, entries, log};
 
 /// Writes the missing files, if `RECORD_GOLDEN` is set.
-pub(crate) fn once() {
+pub(crate) fn record_if_requested() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let log = format!("v{FEATURE_LEVEL_MAX}.log");
@@ -71,7 +71,7 @@ fn steps() -> Vec<Step> {
     steps
 }
 
-/// Results just below and just above the limit for caching them whole.
+/// Range results just within and just above 64 KiB, the largest result that is cached in full for retries.
 fn results_around_the_size_limit() -> Vec<Step> {
     let (client, key) = (ClientId(9), Bytes::from("bound"));
     let txn = |success| {
@@ -113,6 +113,7 @@ fn results_around_the_size_limit() -> Vec<Step> {
         request: sequence.map(|sequence| RequestId {
             client,
             sequence,
+            // Acknowledges the results of all earlier requests.
             floor: sequence,
         }),
         command,
@@ -120,7 +121,7 @@ fn results_around_the_size_limit() -> Vec<Step> {
     commands.map(step).into()
 }
 
-/// Writes under each alarm, changes to pending members, a bcrypt hash and a first token secret.
+/// Writes under each alarm, changes to pending members, a bcrypt hash and the initial secret for auth tokens.
 fn etcd_operations() -> Vec<Step> {
     let alarm = |kind, active| {
         Command::Kv(KvCommand::SetAlarm {
@@ -175,8 +176,9 @@ fn etcd_operations() -> Vec<Step> {
     commands.into_iter().zip(4..).map(step).collect()
 }
 
-/// An election for a role: grants, reservations, a preemption, a transfer, a revocation, an expiry, and a
-/// heartbeat with another cluster id. Each command is paired with its time in ms after the start.
+/// An election among external candidates for a role (a service with one active holder): grants, reservations,
+/// a preemption, a transfer, a revocation, an expiry, and a heartbeat with another cluster id. Each command
+/// is paired with its time in ms after the start.
 fn role_election() -> Vec<Step> {
     const START_MS: u64 = 1_700_000_000_000;
     let id = |name: &str| Bytes::from(name.repeat(16));

@@ -20,7 +20,6 @@ use quorate_types::{ClientId, Epoch, LogTime, NodeId};
 
 use super::generate_kv::{authenticated_command, kv_auth_command, kv_command, kv_lease_command};
 
-/// The contents of one log entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
     pub(crate) stamp_ms: u64,
@@ -89,7 +88,7 @@ fn properties() -> impl Strategy<Value = Properties> {
 }
 
 fn schema() -> impl Strategy<Value = Schema> {
-    (any::<bool>(), any::<bool>(), 0u32..3).prop_map(|(dynamic_fields, keyed, vectors)| {
+    (any::<bool>(), any::<bool>(), 0u32..3).prop_map(|(dynamic_fields, has_tenant, vectors)| {
         let mut id = Field::new("id", DataType::Int64);
         id.primary_key = true;
         let mut fields = vec![id];
@@ -98,7 +97,7 @@ fn schema() -> impl Strategy<Value = Schema> {
             vector.dimension = 8;
             fields.push(vector);
         }
-        if keyed {
+        if has_tenant {
             let mut tenant = Field::new("tenant", DataType::Int64);
             tenant.partition_key = true;
             fields.push(tenant);
@@ -150,7 +149,7 @@ fn binlogs() -> impl Strategy<Value = Vec<Binlog>> {
     prop::collection::vec(binlog, 0..3)
 }
 
-fn saved_segment() -> impl Strategy<Value = SegmentReport> {
+fn segment_report() -> impl Strategy<Value = SegmentReport> {
     let state = prop::option::weighted(0.5, prop::sample::select(SegmentState::ALL));
     (segment_id(), 0u64..9, state, binlogs()).prop_map(|(segment, checkpoint, state, binlogs)| {
         SegmentReport {
@@ -163,7 +162,7 @@ fn saved_segment() -> impl Strategy<Value = SegmentReport> {
 }
 
 fn data_command() -> impl Strategy<Value = DataCommand> {
-    let wanted = (collection_id(), 3u64..16, 0u32..3, 1u64..65_536).prop_map(
+    let request = (collection_id(), 3u64..16, 0u32..3, 1u64..65_536).prop_map(
         |(collection, partition, shard, rows)| RowRequest {
             collection,
             partition: PartitionId(partition),
@@ -172,7 +171,7 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
         },
     );
     let session = || (2u64..16, 1u64..6).prop_map(|(session, epoch)| (LeaseId(session), Epoch(epoch)));
-    let moved =
+    let checkpoint =
         (collection_id(), 0u32..3, 0u64..9).prop_map(|(collection, shard, timestamp)| CheckpointUpdate {
             collection,
             shard,
@@ -183,7 +182,7 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
         session(),
         collection_id(),
         0u32..2,
-        prop::collection::vec(saved_segment(), 0..3),
+        prop::collection::vec(segment_report(), 0..3),
     );
     let output = (segment_id(), binlogs()).prop_map(|(id, binlogs)| CompactedSegment { id, binlogs });
     let compaction = (
@@ -193,7 +192,7 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
     );
     let segment_ids = |count| prop::collection::vec(segment_id(), 0..count);
     prop_oneof![
-        8 => prop::collection::vec(wanted, 1..60).prop_map(|wanted| DataCommand::AssignSegment { wanted }),
+        8 => prop::collection::vec(request, 1..60).prop_map(|wanted| DataCommand::AssignSegment { wanted }),
         2 => (collection_id(), segment_ids(2)).prop_map(|(collection, segments)| DataCommand::Flush { collection, segments }),
         1 => Just(DataCommand::FlushAll),
         1 => prop::collection::vec((collection_id(), segment_id()), 0..9)
@@ -201,7 +200,7 @@ fn data_command() -> impl Strategy<Value = DataCommand> {
         4 => saved.prop_map(|((session, epoch), collection, shard, segments)| {
             DataCommand::SaveBinlogPaths(SaveBinlogPaths { session, epoch, collection, shard, segments })
         }),
-        2 => (session(), prop::collection::vec(moved, 0..9)).prop_map(|((session, epoch), channels)| {
+        2 => (session(), prop::collection::vec(checkpoint, 0..9)).prop_map(|((session, epoch), channels)| {
             DataCommand::UpdateChannelCheckpoint { session, epoch, channels }
         }),
         2 => compaction.prop_map(|(collection, inputs, outputs)| {

@@ -14,21 +14,21 @@ use super::generate_kv::{kv_command, kv_lease_command};
 use super::{config, records, restore};
 
 /// The last feature level that caches whole results.
-const WHOLE_RESULTS: u32 = 7;
+const FULL_CACHE_LEVEL: u32 = 7;
 /// An upper bound on a cached result, including the counts and revisions of its operations.
 const CACHED_BYTES_MAX: usize = 70_000;
 const CLIENT: ClientId = ClientId(1);
 
 /// A machine with one client that acknowledges no result (its `floor` stays at 1), so that every result stays
 /// cached.
-struct Session {
+struct Harness {
     machine: Machine,
     entries: u64,
 }
 
-impl Session {
-    fn at(level: u32) -> Self {
-        let mut session = Self {
+impl Harness {
+    fn new(level: u32) -> Self {
+        let mut harness = Self {
             machine: Machine::genesis(),
             entries: 0,
         };
@@ -36,9 +36,9 @@ impl Session {
             Command::RaiseFeatureLevel { level },
             Command::RegisterClient { client: CLIENT },
         ] {
-            session.apply(&command, None).unwrap();
+            harness.apply(&command, None).unwrap();
         }
-        session
+        harness
     }
 
     fn apply(&mut self, command: &Command, sequence: Option<u64>) -> Outcome {
@@ -79,7 +79,7 @@ fn txn(success: Vec<KvOp>) -> Command {
     })
 }
 
-fn everything() -> KvOp {
+fn range_all() -> KvOp {
     let (key, range_end) = ("\0".into(), "\0".into());
     KvOp::Range(KvRange {
         key,
@@ -88,11 +88,11 @@ fn everything() -> KvOp {
     })
 }
 
-/// Puts 18 MB, and returns the command that deletes them and asks for the previous values.
-fn fill(session: &mut Session) -> Command {
+/// Puts 18 MB of values, and returns a command that deletes them with `prev_kv`.
+fn fill(harness: &mut Harness) -> Command {
     for number in 0..12 {
         let (key, value) = (format!("old/{number}").into(), vec![b'x'; 1_500_000].into());
-        session
+        harness
             .send(&txn(vec![KvOp::Put(KvPut {
                 key,
                 value,
@@ -110,10 +110,10 @@ fn fill(session: &mut Session) -> Command {
 
 #[test]
 fn a_cached_result_that_is_larger_than_a_record_is_written_in_parts() {
-    let mut session = Session::at(WHOLE_RESULTS);
-    let delete = fill(&mut session);
-    assert!(encode_outcome(&session.send(&delete)).len() > SNAPSHOT_RECORD_BYTES_MAX);
-    let whole = session.survives_a_snapshot();
+    let mut harness = Harness::new(FULL_CACHE_LEVEL);
+    let delete = fill(&mut harness);
+    assert!(encode_outcome(&harness.send(&delete)).len() > SNAPSHOT_RECORD_BYTES_MAX);
+    let whole = harness.survives_a_snapshot();
 
     // The last records are the parts and the trailer.
     let last_part = whole.len() - 2;
@@ -126,31 +126,31 @@ fn a_cached_result_that_is_larger_than_a_record_is_written_in_parts() {
 
 #[test]
 fn a_retry_is_applied_once_and_gets_its_previous_values_until_they_are_compacted() {
-    let (mut reference, mut session) = (Session::at(WHOLE_RESULTS), Session::at(FEATURE_LEVEL_MAX));
+    let (mut reference, mut harness) = (Harness::new(FULL_CACHE_LEVEL), Harness::new(FEATURE_LEVEL_MAX));
     fill(&mut reference);
-    let delete = fill(&mut session);
-    let (whole, sequence) = (reference.send(&delete), session.entries);
-    let cached = session.send(&delete);
+    let delete = fill(&mut harness);
+    let (whole, sequence) = (reference.send(&delete), harness.entries);
+    let cached = harness.send(&delete);
     assert!(encode_outcome(&cached).len() < 100);
 
     // The keys exist again, and the retry reaches a replica that was restored from a snapshot.
-    let deleted_at = session.machine.image().kv_revision().0;
-    fill(&mut session);
-    session.machine = restore(records(&session.machine.image())).unwrap();
-    let revision = session.machine.image().kv_revision();
-    assert_eq!(session.apply(&delete, Some(sequence)), cached);
-    assert_eq!(session.machine.image().kv_revision(), revision);
+    let deleted_at = harness.machine.image().kv_revision().0;
+    fill(&mut harness);
+    harness.machine = restore(records(&harness.machine.image())).unwrap();
+    let revision = harness.machine.image().kv_revision();
+    assert_eq!(harness.apply(&delete, Some(sequence)), cached);
+    assert_eq!(harness.machine.image().kv_revision(), revision);
     // Not `assert_eq`, which would print 18 MB.
-    assert!(session.machine.image().complete(&delete, cached.clone()) == Some(whole));
+    assert!(harness.machine.image().complete(&delete, cached.clone()) == Some(whole));
 
-    session
+    harness
         .send(&Command::Kv(KvCommand::Compact { revision: deleted_at }))
         .unwrap();
-    session.machine = restore(records(&session.machine.image())).unwrap();
-    assert!(session.machine.image().complete(&delete, cached).is_none());
+    harness.machine = restore(records(&harness.machine.image())).unwrap();
+    assert!(harness.machine.image().complete(&delete, cached).is_none());
 }
 
-/// Makes the values "x" large, and reads all keys between the operations.
+/// Replaces each put value "x" with the large `value`, and inserts a read of all keys after each operation.
 fn enlarge(txn: &mut KvTxn, value: &Bytes) {
     for branch in [&mut txn.success, &mut txn.failure] {
         for mut op in std::mem::take(branch) {
@@ -159,7 +159,7 @@ fn enlarge(txn: &mut KvTxn, value: &Bytes) {
                 KvOp::Txn(nested) => enlarge(nested, value),
                 _ => {}
             }
-            branch.extend([op, everything()]);
+            branch.extend([op, range_all()]);
         }
     }
 }
@@ -179,21 +179,22 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn a_bounded_result_is_rebuilt_to_the_whole_one(commands in large_commands(30_000, 30)) {
-        let (mut reference, mut session) = (Session::at(WHOLE_RESULTS), Session::at(FEATURE_LEVEL_MAX));
+    fn a_truncated_cached_result_is_rebuilt_in_full(commands in large_commands(30_000, 30)) {
+        let (mut reference, mut harness) = (Harness::new(FULL_CACHE_LEVEL), Harness::new(FEATURE_LEVEL_MAX));
         let mut results = Vec::new();
         for command in &commands {
-            let before = session.machine.image();
-            let (whole, cached) = (reference.apply(command, None), session.send(command));
+            let before = harness.machine.image();
+            let (whole, cached) = (reference.apply(command, None), harness.send(command));
             prop_assert!(encode_outcome(&cached).len() <= CACHED_BYTES_MAX);
-            prop_assert!(session.machine.image().complete(command, cached.clone()) == Some(whole.clone()));
+            prop_assert!(harness.machine.image().complete(command, cached.clone()) == Some(whole.clone()));
             if let Command::Kv(KvCommand::Txn(txn)) = command && txn.is_read_only() {
                 prop_assert!(before.kv_read_txn(txn).map(|reply| Reply::Kv(KvReply::Txn(reply))) == whole);
             }
             results.push((command, cached, whole));
         }
-        // Later, a result is either the same or unknown, and unknown only after a compaction.
-        let image = session.machine.image();
+        // At the end, each result is still rebuilt correctly, unless a compaction has made rebuilding
+        // impossible.
+        let image = harness.machine.image();
         for (command, cached, whole) in results {
             match image.complete(command, cached) {
                 Some(rebuilt) => prop_assert!(rebuilt == whole),
@@ -208,13 +209,13 @@ proptest! {
 
     #[test]
     fn every_state_with_large_results_survives_a_snapshot(commands in large_commands(1_500_000, 20)) {
-        for level in [WHOLE_RESULTS, FEATURE_LEVEL_MAX] {
-            let mut session = Session::at(level);
+        for level in [FULL_CACHE_LEVEL, FEATURE_LEVEL_MAX] {
+            let mut harness = Harness::new(level);
             for command in &commands {
-                drop(session.send(command));
+                drop(harness.send(command));
             }
-            drop(session.send(&txn(vec![everything(); 12])));
-            session.survives_a_snapshot();
+            drop(harness.send(&txn(vec![range_all(); 12])));
+            harness.survives_a_snapshot();
         }
     }
 }

@@ -48,7 +48,7 @@ fn restore(records: Vec<Bytes>) -> Result<Machine, String> {
 
 /// The properties would hold trivially for logs in which nothing happens.
 #[test]
-fn random_logs_have_every_command_accepted_and_most_rejected() {
+fn random_logs_cover_acceptance_of_every_command_kind_and_rejection_of_many() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
     for _ in 0..1_000 {
@@ -107,7 +107,7 @@ proptest! {
             let mut restored = restore(records(&machine.image())).unwrap();
             prop_assert_eq!(restored.image().digest(), machine.image().digest());
             let own = Machine::restore_own(machine.image().snapshot_records().map(Ok::<_, Infallible>));
-            prop_assert!(own.unwrap().image().audit().is_ok(), "restore_own must get the counts right");
+            prop_assert!(own.unwrap().image().audit().is_ok(), "a trusted restore must recount the objects");
             for (index, entry) in entries.iter().enumerate().skip(split) {
                 apply(&mut restored, index, entry);
             }
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn the_history_is_what_was_applied_on_every_replica(log in log()) {
+    fn the_history_equals_the_applied_changes_also_after_a_restore(log in log()) {
         let mut machine = Machine::genesis();
         let mut sets: Vec<_> = machine.image().history(machine.image().history_floor()).unwrap().collect();
         for (index, entry) in entries(&log).iter().enumerate() {
@@ -183,8 +183,8 @@ proptest! {
                 prop_assert_eq!(&since[..], &sets[from..]);
             }
         }
-        // `floor` is the oldest retained revision. A snapshot keeps only the last compacted revision.
-        // Revision 1 has no changes.
+        // `floor` is the oldest revision whose changes are retained. A snapshot drops the changes before the
+        // compact revision, and revision 1 has no changes, so `floor` is at most the compact revision or 2.
         let floor = restored.image().kv_history_floor();
         prop_assert!(floor.0 <= machine.image().kv_compacted().0.max(2));
         let kv_sets = |machine: &Machine| machine.image().kv_history(floor).unwrap().collect::<Vec<_>>();

@@ -10,32 +10,33 @@ use super::naive_catalog::NaiveCatalog;
 use super::naive_kv::NaiveKv;
 
 /// A machine at the highest feature level, with its next log index.
-struct Log(Machine, u64);
+struct Harness(Machine, u64);
 
-impl Log {
+impl Harness {
     fn new() -> Self {
-        let mut log = Self(Machine::genesis(), 0);
+        let mut harness = Self(Machine::genesis(), 0);
         let level = FEATURE_LEVEL_MAX;
-        log.apply(&Command::RaiseFeatureLevel { level })
+        harness
+            .apply(&Command::RaiseFeatureLevel { level })
             .expect("the feature level is supported");
-        log
+        harness
     }
 
     fn apply(&mut self, command: &Command) -> quorate_machine::Outcome {
         let applied = self.0.apply(Index(self.1), &command.encode(self.1, None));
         self.1 += 1;
-        applied.expect("an entry that can be read").outcome
+        applied.expect("the entry decodes").outcome
     }
 }
 
 /// Compares etcd transactions, compactions and leases, and skips other commands.
 pub(crate) fn keys(commands: &[Command]) -> Result<(), String> {
-    let (mut log, mut naive) = (Log::new(), NaiveKv::new());
+    let (mut harness, mut naive) = (Harness::new(), NaiveKv::new());
     for command in commands {
         let Some(want) = naive.run(command) else {
             continue;
         };
-        let got = log.apply(command);
+        let got = harness.apply(command);
         if got != want {
             return Err(format!("{command:?}: {got:?} instead of {want:?}"));
         }
@@ -44,7 +45,7 @@ pub(crate) fn keys(commands: &[Command]) -> Result<(), String> {
             range_end: Bytes::from_static(b"\0"),
             ..KvRange::default()
         };
-        let got = log.0.image().kv_range(&all).map(|found| found.rows);
+        let got = harness.0.image().kv_range(&all).map(|found| found.rows);
         if got.as_ref() != Ok(&naive.keys()) {
             return Err(format!(
                 "after {command:?}: {got:?} instead of {:?}",
@@ -57,13 +58,13 @@ pub(crate) fn keys(commands: &[Command]) -> Result<(), String> {
 
 /// Compares the commands of [`super::naive_catalog::catalog_command`].
 pub(crate) fn catalog(commands: &[Command]) -> Result<(), String> {
-    let (mut log, mut naive) = (Log::new(), NaiveCatalog::new());
+    let (mut harness, mut naive) = (Harness::new(), NaiveCatalog::new());
     for command in commands {
-        let (got, want) = (log.apply(command), naive.run(command));
+        let (got, want) = (harness.apply(command), naive.run(command));
         if got.is_ok() != want {
             return Err(format!("{command:?}: {got:?}, but the model's accepted = {want}"));
         }
-        let got = NaiveCatalog::from_image(&log.0.image());
+        let got = NaiveCatalog::from_image(&harness.0.image());
         if got != naive {
             return Err(format!("after {command:?}: {got:?} instead of {naive:?}"));
         }

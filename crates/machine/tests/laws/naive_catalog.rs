@@ -13,7 +13,6 @@ use quorate_coordinator::{
 use quorate_machine::{Command, Image};
 use quorate_state::PageRequest;
 
-/// The databases by name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct NaiveCatalog(BTreeMap<String, Database>);
 
@@ -27,8 +26,7 @@ struct Database {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Collection {
     shards: u32,
-    /// Whether the schema has a partition key.
-    has_key: bool,
+    has_key: bool, // Whether the schema has a partition key.
     partitions: BTreeSet<String>,
 }
 
@@ -60,7 +58,7 @@ fn or_default(database: &str) -> &str {
     if database.is_empty() { "default" } else { database }
 }
 
-fn first_partitions(has_key: bool, partitions: u32) -> BTreeSet<String> {
+fn initial_partitions(has_key: bool, partitions: u32) -> BTreeSet<String> {
     match (has_key, partitions) {
         (false, _) => BTreeSet::from(["_default".to_owned()]),
         (true, count) => (0..if count == 0 { 16 } else { count })
@@ -156,7 +154,7 @@ impl NaiveCatalog {
         let wanted = Collection {
             shards: command.shards.max(1),
             has_key,
-            partitions: first_partitions(has_key, command.partitions),
+            partitions: initial_partitions(has_key, command.partitions),
         };
         let database = self.database(&command.database)?;
         if !is_valid_name(&command.name) || database.aliases.contains_key(&command.name) {
@@ -164,7 +162,7 @@ impl NaiveCatalog {
         }
         let stored = database.collections.entry(command.name.clone());
         let stored = stored.or_insert_with(|| wanted.clone());
-        // Manually added partitions do not make it a different collection.
+        // Creating an identical collection again succeeds. Manually added partitions are not compared.
         let is_same = (stored.shards, stored.has_key) == (wanted.shards, has_key)
             && (!has_key || stored.partitions == wanted.partitions);
         is_same.then_some(())
@@ -210,8 +208,8 @@ impl NaiveCatalog {
     /// Returns the database, if `alias` may point at `collection` in it.
     fn alias(&mut self, database: &str, collection: &str, alias: &str) -> Option<&mut Database> {
         let database = self.database(database)?;
-        let is_good = is_valid_name(alias) && !database.collections.contains_key(alias);
-        (is_good && database.by_own_name(collection).is_some()).then_some(database)
+        let is_valid = is_valid_name(alias) && !database.collections.contains_key(alias);
+        (is_valid && database.by_own_name(collection).is_some()).then_some(database)
     }
 
     pub(crate) fn from_image(image: &Image) -> Self {

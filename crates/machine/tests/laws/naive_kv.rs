@@ -16,7 +16,6 @@ use quorate_types::Revision;
 
 type Keys = BTreeMap<Bytes, Row>;
 
-/// The keys at every revision, and the leases.
 pub(crate) struct NaiveKv {
     /// Element `i` holds the keys as of revision `i + 1`.
     history: Vec<Keys>,
@@ -150,7 +149,7 @@ impl NaiveKv {
                         0 => &running.keys,
                         revision => &self.history[revision as usize - 1],
                     };
-                    let rows = rows(&within(keys, &range.key, &range.range_end));
+                    let rows = rows(&in_range(keys, &range.key, &range.range_end));
                     KvResultKind::Range(KvRangeResult {
                         count: rows.len() as u64,
                         more: false,
@@ -201,7 +200,7 @@ impl RunningTxn {
     }
 
     fn delete(&mut self, delete: &KvDelete) -> KvResultKind {
-        let deleted_keys = within(&self.keys, &delete.key, &delete.range_end);
+        let deleted_keys = in_range(&self.keys, &delete.key, &delete.range_end);
         self.keys.retain(|key, _| !deleted_keys.contains_key(key));
         self.has_written |= !deleted_keys.is_empty();
         KvResultKind::Delete {
@@ -226,7 +225,7 @@ fn rows(keys: &Keys) -> Vec<KeyRow> {
     keys.iter().map(|(key, row)| key_row(key, row)).collect()
 }
 
-fn within(keys: &Keys, key: &Bytes, end: &Bytes) -> Keys {
+fn in_range(keys: &Keys, key: &Bytes, end: &Bytes) -> Keys {
     let is_in = |candidate: &Bytes| match &end[..] {
         [] => candidate == key,
         [0] => candidate >= key,
@@ -245,31 +244,31 @@ fn chosen_branch<'t>(before: &Keys, txn: &'t KvTxn) -> (bool, &'t [KvOp]) {
 }
 
 fn compare_holds(before: &Keys, compare: &KvCompare) -> bool {
-    let found = within(before, &compare.key, &compare.range_end);
+    let found = in_range(before, &compare.key, &compare.range_end);
     if found.is_empty() {
-        let other = match &compare.operand {
+        let operand = match &compare.operand {
             KvOperand::Value(_) => return false,
-            KvOperand::Version(other)
-            | KvOperand::Create(other)
-            | KvOperand::Mod(other)
-            | KvOperand::Lease(other) => *other,
+            KvOperand::Version(operand)
+            | KvOperand::Create(operand)
+            | KvOperand::Mod(operand)
+            | KvOperand::Lease(operand) => *operand,
         };
-        return satisfies(compare.relation, &0, &other);
+        return satisfies(compare.relation, &0, &operand);
     }
     found.values().all(|row| match &compare.operand {
-        KvOperand::Value(other) => satisfies(compare.relation, &row.value, other),
-        KvOperand::Version(other) => satisfies(compare.relation, &(row.version as i64), other),
-        KvOperand::Create(other) => satisfies(compare.relation, &(row.create_revision.0 as i64), other),
-        KvOperand::Mod(other) => satisfies(compare.relation, &(row.mod_revision.0 as i64), other),
-        KvOperand::Lease(other) => satisfies(compare.relation, &row.lease, other),
+        KvOperand::Value(operand) => satisfies(compare.relation, &row.value, operand),
+        KvOperand::Version(operand) => satisfies(compare.relation, &(row.version as i64), operand),
+        KvOperand::Create(operand) => satisfies(compare.relation, &(row.create_revision.0 as i64), operand),
+        KvOperand::Mod(operand) => satisfies(compare.relation, &(row.mod_revision.0 as i64), operand),
+        KvOperand::Lease(operand) => satisfies(compare.relation, &row.lease, operand),
     })
 }
 
-fn satisfies<T: Ord>(relation: KvRelation, one: &T, other: &T) -> bool {
+fn satisfies<T: Ord>(relation: KvRelation, actual: &T, operand: &T) -> bool {
     match relation {
-        KvRelation::Equal => one == other,
-        KvRelation::NotEqual => one != other,
-        KvRelation::Greater => one > other,
-        KvRelation::Less => one < other,
+        KvRelation::Equal => actual == operand,
+        KvRelation::NotEqual => actual != operand,
+        KvRelation::Greater => actual > operand,
+        KvRelation::Less => actual < operand,
     }
 }

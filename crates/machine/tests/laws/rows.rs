@@ -1,4 +1,4 @@
-//! Reads all rows of an image's keyspaces from its snapshot.
+//! Test helpers that read all rows of a keyspace from the snapshot of an `Image` (a read-only state view).
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use quorate_state::Row;
 
 /// The coordinator's metadata rows.
 pub(crate) fn rows(image: &Image) -> BTreeMap<Bytes, Row> {
-    of_keyspace(image, 1)
+    keyspace_rows(image, 1)
 }
 
 /// etcd's keys.
 pub(crate) fn kv_rows(image: &Image) -> BTreeMap<Bytes, Row> {
-    of_keyspace(image, 2)
+    keyspace_rows(image, 2)
 }
 
-fn of_keyspace(image: &Image, keyspace: u32) -> BTreeMap<Bytes, Row> {
+fn keyspace_rows(image: &Image, keyspace: u32) -> BTreeMap<Bytes, Row> {
     let mut all = BTreeMap::new();
     for record in image.snapshot_records() {
         let record: SnapshotRecord = envelope::open(&record).unwrap();

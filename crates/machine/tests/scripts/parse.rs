@@ -1,4 +1,4 @@
-//! Parses a line of a script into a call.
+//! Parses a command line of a state machine test script into a `Call`: a name and its arguments.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,6 @@ use quorate_coordinator::{DataType, DefaultValue, Field, Properties, Schema};
 use quorate_machine::RequestId;
 use quorate_types::ClientId;
 
-/// A command of a script with its arguments.
 #[derive(Debug, Default)]
 pub(crate) struct Call {
     pub(crate) at_ms: Option<u64>,
@@ -97,7 +96,6 @@ fn request(text: &str) -> RequestId {
     }
 }
 
-/// Parses a client id such as `c1`.
 pub(crate) fn client_id(text: &str) -> ClientId {
     ClientId(text.strip_prefix('c').unwrap().parse().unwrap())
 }

@@ -1,4 +1,4 @@
-//! Executes the calls of a script.
+//! Runs the commands of a test script. An output line starts with `=` for a result, or `!` for an error.
 
 use quorate_coordinator::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, CoordinatorCommand,
@@ -13,13 +13,12 @@ use quorate_types::{Epoch, Index, Revision};
 use super::parse::{Call, client_id};
 use super::show;
 
-/// The machine that a script runs on.
 pub(crate) struct Runner {
     machine: Machine,
     next: u64,
     /// The proposer's clock, which advances with every entry.
     clock_ms: u64,
-    /// The token of the last page.
+    /// The continuation token of the last listing, which a script passes as `token=$last`.
     token: String,
 }
 
@@ -224,13 +223,13 @@ impl Runner {
         match page {
             Ok(page) => {
                 self.token = page.next_token;
-                let more = if self.token.is_empty() {
+                let page_footer = if self.token.is_empty() {
                     "that is all"
                 } else {
                     "and more"
                 };
                 let items = page.items.iter().map(|item| format!("= {}", show(item)));
-                items.chain([format!("  {more}")]).collect()
+                items.chain([format!("  {page_footer}")]).collect()
             }
             Err(rejection) => vec![format!("! {rejection}")],
         }

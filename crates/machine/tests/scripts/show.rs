@@ -1,4 +1,5 @@
-//! Formats outcomes, objects and events as text.
+//! Formats the output of test scripts. `=` marks a result, `!` a rejection, `(again)` a cached result, and
+//! `+`, `~` and `-` the watch event of a created, changed or deleted resource.
 
 use quorate_coordinator::{
     Alias, Collection, CoordinatorReply, Database, Partition, Resource, ResourceChange, Session, Shard,
@@ -49,7 +50,7 @@ fn event(change: &Change) -> Option<String> {
         (None, Some(after)) => format!("+ {}", resource(&after)),
         (Some(_), Some(after)) => format!("~ {}", resource(&after)),
         (Some(before), None) => format!("- {}", resource(&before)),
-        // The change affects only a part of the row that is not a resource.
+        // The row changed only in internal data that watchers do not see.
         (None, None) => return None,
     })
 }

@@ -9,7 +9,6 @@ use quorate_coordinator::{
 use super::phrases::name;
 use crate::context::Context;
 
-/// Explains why an assignment does not exist.
 pub(super) fn absent(context: &Context<'_>, work: Work) -> Vec<String> {
     let why = match work {
         Work::QuerySegment {

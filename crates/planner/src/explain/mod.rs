@@ -27,7 +27,7 @@ pub enum AssignmentState {
     Unassigned,
     /// It failed, and is waiting for its retry delay to pass.
     AwaitingRetry,
-    /// It is assigned to a worker that does not hold it yet.
+    /// It is assigned to a worker that has not yet confirmed that it is serving (holds) it.
     Assigned,
     /// A worker holds it.
     Held,
@@ -42,11 +42,11 @@ pub enum AssignmentState {
 pub struct Explanation {
     /// The assignment.
     pub work: Work,
-    /// Its state.
+    /// The state of the assignment.
     pub state: AssignmentState,
     /// The worker that it is assigned to.
     pub holder: Option<WorkerId>,
-    /// The worker that takes over.
+    /// The worker that the assignment is moving to.
     pub next: Option<WorkerId>,
     /// Complete sentences: the state, then the reason, then what happens next.
     pub sentences: Vec<String>,
@@ -270,7 +270,6 @@ fn confirmation_sentence(worker: &str, assignment: Assignment, epoch: Epoch) -> 
     }
 }
 
-/// Explains why an assignment is not moving to another worker.
 fn why_it_stays(context: &mut Context<'_>, work: Work, work_state: &WorkState, index: usize) -> String {
     let kind = work.kind();
     let worker = &context.pool.live[index];

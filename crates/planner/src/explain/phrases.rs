@@ -1,4 +1,4 @@
-//! Phrases that explanations share.
+//! Builds the English phrases with which the planner explains to an operator where an assignment is and why.
 
 use quorate_coordinator::{WorkState, WorkerId, WorkerKind};
 
@@ -48,7 +48,6 @@ pub(super) fn seconds(ms: u64) -> String {
     format!("{}.{} s", ms / 1_000, ms % 1_000 / 100)
 }
 
-/// Explains why the balancer leaves an assignment alone for another `ms`.
 pub(super) fn pinned_by_manual_move(ms: u64) -> String {
     let minutes = ms.div_ceil(60_000);
     format!("It stays there for another {minutes} min because it was moved there manually.")
@@ -84,7 +83,6 @@ pub(super) fn no_eligible_worker(obstacles: &[(Obstacle, String)], kind: WorkerK
     )
 }
 
-/// Describes one worker's obstacle as a sentence.
 pub(super) fn because_of(obstacle: Obstacle, name: &str) -> String {
     format!("{}.", obstacle_clause(obstacle, name, true))
 }
@@ -97,7 +95,7 @@ fn obstacle_clause(obstacle: Obstacle, names: &str, is_singular: bool) -> String
     };
     match obstacle {
         Obstacle::Draining => format!("{names} {is} draining"),
-        Obstacle::NoSlot => format!("{names} {has} no free slot"),
+        Obstacle::NoFreeSlot => format!("{names} {has} no free slot"),
         Obstacle::Serves(replica) => {
             format!(
                 "{names} {serves} replica {replica} of the collection, and a worker can serve only one \
@@ -107,7 +105,7 @@ fn obstacle_clause(obstacle: Obstacle, names: &str, is_singular: bool) -> String
         Obstacle::ReservedFor(replica) => {
             format!("{names} {is} reserved for replica {replica} of the collection")
         }
-        Obstacle::Group => format!("{names} {is} in another resource group"),
+        Obstacle::OtherGroup => format!("{names} {is} in another resource group"),
         Obstacle::Deferred => format!("{names} {has} not been considered yet"),
     }
 }

@@ -55,7 +55,7 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
          eligible worker has a load low enough to justify a move.",
     );
     check(
-        &mut |world| world.report(),
+        &mut |world| world.confirm_assignments(),
         "Held: Data node d1 holds it. It stays there: no eligible worker has a load low enough to \
          justify a move.",
     );
@@ -66,7 +66,7 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
     );
     check(
         &mut |world| {
-            world.report();
+            world.confirm_assignments();
             world.drain("d1");
         },
         "Held: Data node d1 holds it. Data node d1 is draining, but keeps the assignment for now. It is \
@@ -80,7 +80,7 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
         "Moving: The assignment is moving from data node d1 to data node d2. Data node d2 gets it once \
          data node d1 has released it. It is moving because data node d1 is draining.",
     );
-    world.leave("d1");
+    world.end_session("d1");
     let gone = world.ids["d1"];
     assert_eq!(
         explanation(&world, work),
@@ -91,7 +91,7 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
 #[test]
 fn a_replica_without_an_eligible_worker_is_explained() {
     let (mut world, _, query_channels) = world(&["q1"], 2);
-    world.settle();
+    world.run_until_idle();
     let waiting = query_channels.iter().find(|work| world.holder(**work).is_none());
     let waiting = *waiting.expect("one worker cannot serve both replicas");
     let serving = query_channels
@@ -124,7 +124,7 @@ fn a_pending_or_paused_balancer_move_is_explained() {
             shard: 0,
         })
         .collect();
-    world.settle();
+    world.run_until_idle();
     world.join("d2", "", &[]);
     let work = works.remove(0);
     let last = |world: &World| {
@@ -143,13 +143,13 @@ fn a_pending_or_paused_balancer_move_is_explained() {
 #[test]
 fn a_manual_move_is_explained() {
     let (mut world, work, _) = world(&["d1"], 0);
-    world.settle();
+    world.run_until_idle();
     world.join("d2", "", &[]);
     let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
     world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
     assert!(explanation(&world, work).ends_with("It was moved manually."));
-    world.report();
-    world.report();
+    world.confirm_assignments();
+    world.confirm_assignments();
     assert_eq!(
         explanation(&world, work),
         "Held: Data node d2 holds it. It stays there for another 60 min because it was moved there \
@@ -157,7 +157,7 @@ fn a_manual_move_is_explained() {
     );
 }
 
-fn fail(world: &mut World, worker: &str, work: Work) {
+fn report_failure(world: &mut World, worker: &str, work: Work) {
     let session = world.session(world.ids[worker]);
     let why = "no room".to_owned();
     let reports = vec![WorkReport {
@@ -175,7 +175,7 @@ fn fail(world: &mut World, worker: &str, work: Work) {
 fn a_failure_is_explained_with_its_error() {
     let (mut world, work, _) = world(&["d1"], 0);
     world.run();
-    fail(&mut world, "d1", work);
+    report_failure(&mut world, "d1", work);
     assert_eq!(
         explanation(&world, work),
         "AwaitingRetry: No worker holds this assignment; it will be retried in 0.2 s. It failed once; last \

@@ -36,9 +36,9 @@ fn release(world: &mut World, partitions: &[&str]) {
 #[test]
 fn a_segment_is_explained_at_each_stage_of_its_life() {
     let (mut world, _, _) = world(&["d1", "q1"], 0);
-    world.settle();
+    world.run_until_idle();
     let collection = collection(&world);
-    let segment = world.grow(collection);
+    let segment = world.growing_segment(collection);
     let growing = "Absent: The segment is growing; it is flushed when it is full or old, or by \
          `quorate segment flush`.";
     let leader =
@@ -64,7 +64,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
     );
     check(
         &|world| {
-            world.settle();
+            world.run_until_idle();
         },
         &format!("{growing} {leader}"),
     );
@@ -108,13 +108,13 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
         ),
     );
     check(
-        &|world| world.report(),
+        &|world| world.confirm_assignments(),
         &format!("Held: Query node q1 holds it. {stays}"),
     );
     check(
         &|world| {
             release(world, &[]);
-            world.settle();
+            world.run_until_idle();
         },
         "Absent: The segment is flushed. It is not served because its collection is not loaded; run \
          `quorate load` to load it.",
@@ -135,7 +135,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
 #[test]
 fn a_segment_flushed_before_its_collection_was_loaded_is_explained() {
     let (mut world, _, _) = world(&["d1"], 0);
-    world.settle();
+    world.run_until_idle();
     let segment = world.flush(collection(&world), 5_000);
     world.load("a", 1, &[]);
     assert_eq!(
@@ -143,7 +143,7 @@ fn a_segment_flushed_before_its_collection_was_loaded_is_explained() {
         "Absent: The segment is flushed. Its collection or partition was just loaded, and the segment \
          has not been scheduled yet."
     );
-    world.settle();
+    world.run_until_idle();
     assert_eq!(
         segment_explanation(&world, segment),
         "Unassigned: No query node has loaded the segment. Meanwhile searches miss its rows. It is waiting for \
@@ -154,10 +154,10 @@ fn a_segment_flushed_before_its_collection_was_loaded_is_explained() {
 #[test]
 fn the_input_and_output_of_a_compaction_are_explained() {
     let (mut world, _, _) = world(&["d1", "q1"], 1);
-    world.settle();
+    world.run_until_idle();
     let collection = collection(&world);
     let input = world.flush(collection, 5_000);
-    world.settle();
+    world.run_until_idle();
     let input_segment = world
         .image()
         .segment(collection, input)
@@ -196,11 +196,11 @@ fn the_input_and_output_of_a_compaction_are_explained() {
 #[test]
 fn an_abandoned_index_build_is_explained_with_its_error() {
     let (mut world, _, _) = world(&["d1", "i1"], 0);
-    world.settle();
+    world.run_until_idle();
     world.create_index();
     let collection = collection(&world);
     let segment = world.flush(collection, 5_000);
-    world.settle();
+    world.run_until_idle();
     let image = world.image();
     let assignment = image.assignments(world.ids["i1"]).next();
     let task = assignment.expect("i1 has the index task").work;
@@ -209,7 +209,7 @@ fn an_abandoned_index_build_is_explained_with_its_error() {
         "Held: Index node i1 holds it. It stays there until the index is built."
     );
     while world.holder(task).is_some() {
-        fail(&mut world, "i1", task);
+        report_failure(&mut world, "i1", task);
         // The retry delay is never longer than this.
         world.now_ms += 60_000;
         world.run();

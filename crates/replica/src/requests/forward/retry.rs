@@ -21,7 +21,6 @@ pub(crate) enum Attempt {
     Lost,
 }
 
-/// The next step after an attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Next {
     /// Return this result to the caller.
@@ -77,7 +76,7 @@ fn id_rejection(rejection: &Rejection, request: &RequestId) -> IdRejection {
     match rejection {
         // A rejection that names another client comes from the command itself.
         Rejection::ClientUnknown { client } if *client == request.client => IdRejection::Evicted,
-        Rejection::RequestBelowFloor { .. } => IdRejection::Evicted,
+        Rejection::SequenceTooOld { .. } => IdRejection::Evicted,
         Rejection::ClientResultsLimit => IdRejection::CacheFull,
         _ => IdRejection::Unrelated,
     }
@@ -94,7 +93,7 @@ mod tests {
     const REQUEST: RequestId = RequestId {
         client: ClientId(1),
         sequence: 5,
-        floor: 2,
+        floor: 2, // The lowest sequence number that the client may still resend.
     };
 
     fn applied(outcome: Outcome) -> Attempt {
@@ -127,7 +126,7 @@ mod tests {
         };
         let other = || Err(Rejection::ClientUnknown { client: ClientId(9) });
         let discarded = || {
-            Err(Rejection::RequestBelowFloor {
+            Err(Rejection::SequenceTooOld {
                 sequence: 5,
                 floor: 6,
             })
@@ -143,8 +142,8 @@ mod tests {
         let unknown = || Next::GiveUp(Unavailable::OutcomeUnknown);
         let give_up = Next::GiveUp;
         let failed = Attempt::Failed;
-        // Columns: the name, the attempt, the next step with `maybe_executed` if this is the first attempt,
-        // and the next step if an earlier attempt was lost.
+        // Columns: the name; the attempt; the next step and the new `maybe_executed` after a first attempt;
+        // the next step if an earlier attempt was lost.
         let cases: Vec<(&str, Attempt, (Next, bool), Next)> = vec![
             (
                 "accepted",
