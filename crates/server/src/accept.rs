@@ -25,8 +25,8 @@ pub(crate) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// The limits for a process that may open this many files. A replica stops if it cannot open a log file,
-    /// so connections must never take them all.
+    /// The limits for a process with this RLIMIT_NOFILE. Some descriptors are reserved, because a replica
+    /// stops if it cannot open a Raft log file.
     pub(crate) fn within(open_files: usize) -> Self {
         let available = open_files - RESERVED_FILES.min(open_files / 2);
         let http = HTTP_CONNECTIONS_MAX.min(available / 4);
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_leave_files_for_the_replica() {
+    fn connection_limits_reserve_file_descriptors_for_the_replica() {
         for (open_files, want) in [
             (0, (0, 0)),
             (512, (192, 64)),

@@ -7,7 +7,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::base::unavailable::Unavailable;
 
-/// Counts the writes in flight and their bytes; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct AdmissionControl {
     count: Arc<Semaphore>,
@@ -65,10 +64,10 @@ mod tests {
                 PROPOSAL_BYTES_IN_FLIGHT_MAX / PROPOSAL_BYTES_MAX,
             ),
         ];
-        for (name, bytes, fit) in cases {
+        for (name, bytes, capacity) in cases {
             let admission = AdmissionControl::new("tests");
             let mut permits: Vec<Permit> = std::iter::from_fn(|| admission.admit(bytes).ok()).collect();
-            assert_eq!(permits.len(), fit, "{name}");
+            assert_eq!(permits.len(), capacity, "{name}");
             assert_eq!(
                 admission.admit(bytes).map(|_| ()),
                 Err(overloaded.clone()),

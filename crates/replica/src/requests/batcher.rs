@@ -36,7 +36,7 @@ impl<T> Clone for BatchQueue<T> {
 }
 
 impl<T> BatchQueue<T> {
-    /// Adds a request, or rejects it at once.
+    /// Enqueues a request. Fails at once if the queue is full or closed.
     pub(crate) fn join(&self, request: T) -> Result<(), Unavailable> {
         self.sender.try_send(request).map_err(|error| match error {
             TrySendError::Full(_) => Unavailable::Overloaded { what: self.what },

@@ -159,7 +159,7 @@ pub(crate) fn to_unavailable(unavailable: &Unavailable) -> wire::Unavailable {
     };
     let why = match unavailable {
         Unavailable::NotLeader { term, leader } => not_leader(*term, leader.as_ref()),
-        Unavailable::OutcomeUnknown => Why::OutcomeUnknown(wire::Blank {}),
+        Unavailable::OutcomeUnknown => Why::OutcomeUnknown(wire::Blank {}), // `Blank` is an empty message.
         Unavailable::Overloaded { .. } => Why::Overloaded(wire::Blank {}),
         Unavailable::TooLarge { bytes } => Why::TooLarge(*bytes as u64),
         Unavailable::TimedOut => Why::TimedOut(wire::Blank {}),
@@ -311,7 +311,7 @@ mod tests {
                 ))),
             });
             let read = round_trip(vec![(0, result)]);
-            let outcome = &read[0].1.as_ref().expect("decided").outcome;
+            let outcome = &read[0].1.as_ref().expect("the proposal was applied").outcome;
             assert_eq!(outcome.is_some(), is_sent, "{case}");
         }
     }
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_bounded_and_complete() {
+    fn oversized_or_incomplete_messages_are_rejected() {
         let message = |count| wire::ProposeRequest {
             proposals: vec![wire::Proposal::default(); count],
         };

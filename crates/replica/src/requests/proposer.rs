@@ -31,9 +31,8 @@ use crate::consensus::{Consensus, EntryResult, QuorumAck, Results, Submitted};
 
 const OVERLOADED: &str = "too many proposals in flight";
 /// While there is no leader, a held batch is retried at least this often.
-const HOLD_RECHECK: Duration = Duration::from_millis(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Accepts proposals. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: batcher::BatchQueue<Queued>,
@@ -89,7 +88,7 @@ impl Proposer {
         )
     }
 
-    /// Returns a proposer whose commands do not wait for the feature level, for the command that sets it.
+    /// Returns a proposer that does not wait for the feature level. The command that sets the level uses it.
     pub(crate) fn bypassing_hold(&self) -> Self {
         Self {
             queue: self.exempt.clone(),
@@ -171,12 +170,12 @@ impl ProposerTask {
             // being redirected.
             let has_capacity =
                 batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
-            let is_held = self.is_held();
+            let awaits_level = self.awaits_level();
             let batch = tokio::select! {
-                batch = self.queue.next(), if has_capacity && !is_held => batch,
+                batch = self.queue.next(), if has_capacity && !awaits_level => batch,
                 batch = self.exempt.next(), if has_capacity => batch,
-                Ok(()) = self.level_agreed.changed(), if is_held => continue,
-                Ok(()) = self.leadership.changed(), if is_held || !has_capacity => continue,
+                Ok(()) = self.level_agreed.changed(), if awaits_level => continue,
+                Ok(()) = self.leadership.changed(), if awaits_level || !has_capacity => continue,
                 Some(_) = batches.join_next() => continue,
                 () = stop.cancelled() => break,
             };
@@ -194,7 +193,7 @@ impl ProposerTask {
 
     /// Whether proposals must wait for a new cluster's feature level. If another replica leads, they are
     /// redirected instead.
-    fn is_held(&self) -> bool {
+    fn awaits_level(&self) -> bool {
         let leadership = self.leadership.borrow();
         !*self.level_agreed.borrow() && (leadership.is_me || leadership.leader.is_none())
     }
@@ -222,12 +221,12 @@ impl ProposerTask {
                 leadership.is_me && !leadership.serving
             };
             tokio::select! {
-                _ = timeout(HOLD_RECHECK, self.leadership.changed()) => {}
+                _ = timeout(RETRY_INTERVAL, self.leadership.changed()) => {}
                 () = self.consensus.quorum_ack_after(acknowledged), if is_new_leader => {}
                 () = sleep_until(deadline) => {}
             }
             acknowledged = self.consensus.quorum_ack();
-            if !self.is_held() {
+            if !self.awaits_level() {
                 self.queue.add_to(&mut batch);
             }
             let now = Instant::now();

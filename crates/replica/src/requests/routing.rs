@@ -22,8 +22,7 @@ pub(crate) async fn deposed(leadership: &mut watch::Receiver<Leadership>, leader
     let _ = leadership.wait_for(|now| leads(now) != Some(leader)).await;
 }
 
-/// Whether the peer's own checks rejected the call, so that nothing was executed. A broken connection has
-/// other codes.
+/// Whether the peer rejected the call before executing it. A broken connection has other status codes.
 pub(crate) fn is_rejection(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -47,7 +46,7 @@ mod tests {
     use crate::base::leadership::Leader;
 
     #[test]
-    fn only_the_peers_own_checks_prove_that_nothing_was_executed() {
+    fn only_validation_status_codes_count_as_rejections() {
         for code in (0..17).map(Code::from_i32) {
             let want = matches!(
                 code,

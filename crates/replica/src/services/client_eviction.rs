@@ -1,5 +1,5 @@
-//! Evicts clients that have long been idle, and the least recently used ones above the limit, with their
-//! cached results.
+//! The leader's job that evicts client sessions, whose cached results deduplicate retried writes. It evicts
+//! those that have long been idle, and the least recently used ones if there are too many.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 use super::context::JobContext;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How long the leader waits for one eviction.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(context: JobContext, end: CancellationToken) {

@@ -24,7 +24,7 @@ pub(crate) struct JobContext {
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) barrier: ReadBarrier,
     pub(crate) peers: Arc<Peers>,
-    /// The two most recent leader terms whose entries are adjacent in the log.
+    /// The newest leader term in the log, and the term of the entries just before it.
     pub(crate) succession: watch::Receiver<Option<Succession>>,
     pub(crate) planning_metrics: PlanningMetrics,
 }

@@ -1,7 +1,7 @@
 //! Raises the cluster's feature level (which commands may be used) once every member supports a higher level.
 //!
-//! A member that has not reported yet blocks the raise. In a new cluster it does so for only two seconds,
-//! because all proposals wait until the first level is set.
+//! A member that has not reported its highest supported level blocks the raise. In a new cluster it does so
+//! for only two seconds, because all proposals wait until the first level is set.
 
 use std::time::Duration;
 
@@ -18,9 +18,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member of a new cluster that has not reported within this time is assumed to run the same release,
 /// because it took part in forming the cluster.
-const FOUNDER_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Raises the level whenever possible, until `end`.
 pub(crate) async fn run(context: JobContext, end: CancellationToken) {
     let proposer = context.proposer.bypassing_hold();
     let (started, mut peer_changes) = (Instant::now(), context.peer_table.subscribe());
@@ -34,7 +33,7 @@ pub(crate) async fn run(context: JobContext, end: CancellationToken) {
             Ok(()) = peer_changes.changed(), if is_new => {}
             () = end.cancelled() => return,
         }
-        let assumed = (is_new && started.elapsed() >= FOUNDER_TIMEOUT).then_some(FEATURE_LEVEL_MAX);
+        let assumed = (is_new && started.elapsed() >= FIRST_REPORT_TIMEOUT).then_some(FEATURE_LEVEL_MAX);
         let supported = |member: &Member| match member.node == context.me {
             true => Some(FEATURE_LEVEL_MAX),
             false => context.peer_table.peer(member.node).feature_level_max.or(assumed),

@@ -1,8 +1,8 @@
 //! Allocates ids from ranges that are reserved through the log.
 //!
-//! A range belongs to one proposer, even after a change of leader, so no id is issued twice and no read
-//! barrier is needed. The next range is fetched ahead of need. Ids have no order, and the unused rest of a
-//! range is lost.
+//! Only the replica that reserved a range uses it, even after a leader change, so ids are unique without a
+//! leadership check. The next range is prefetched. Ids are not monotonic, and the unused ids of a range are
+//! lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,12 +18,11 @@ use tokio_util::sync::CancellationToken;
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
 
-/// A range is sized for this many requests like the one that triggered it.
+/// A reserved range has this many times the ids of the request that triggered the reservation.
 const REQUESTS_PER_RANGE: u64 = 1_000;
 /// The timeout for prefetching a range. After a failure, the next request triggers another prefetch.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Allocates ids. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Ids {
     proposer: Proposer,
@@ -42,7 +41,6 @@ struct Ranges {
     next: Range<u64>,
 }
 
-/// Prefetches the next range.
 pub(crate) struct IdTask {
     proposer: Proposer,
     ranges: Arc<Mutex<Ranges>>,
@@ -95,7 +93,7 @@ impl IdTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let fetching = async {
             while let Some(count) = self.prefetch.recv().await {
-                // The request was repeated while the range was being fetched.
+                // Skip a duplicate prefetch request: the next range has been fetched meanwhile.
                 if !self.ranges.lock().await.next.is_empty() {
                     continue;
                 }
@@ -113,7 +111,6 @@ impl IdTask {
     }
 }
 
-/// Reserves `count` ids through the log.
 async fn fetch(
     proposer: &Proposer,
     count: u64,
@@ -190,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_size_follows_the_request() {
+    fn the_range_size_is_a_capped_multiple_of_the_requested_count() {
         let all = IDS_PER_REQUEST_MAX;
         let cases = [
             (0, 0),

@@ -47,11 +47,12 @@ impl LeaderServices {
             };
             let (mut services, end) = (JoinSet::new(), CancellationToken::new());
             let is_deposed = |leadership: &Leadership| !leadership.is_me || leadership.term != term;
-            self.reserve(term, &mut services, &end);
+            self.start_timestamps(term, &mut services, &end);
             let leader_term = async {
-                let settled = |leadership: &Leadership| leadership.serving || is_deposed(leadership);
+                let is_serving_or_deposed =
+                    |leadership: &Leadership| leadership.serving || is_deposed(leadership);
                 if leadership
-                    .wait_for(settled)
+                    .wait_for(is_serving_or_deposed)
                     .await
                     .is_ok_and(|now| !is_deposed(&now))
                 {
@@ -69,7 +70,7 @@ impl LeaderServices {
 
     /// Starts reserving timestamps before the term's first entry is applied. The reservation then commits
     /// right after that entry, and timestamp requests wait no longer than writes do.
-    fn reserve(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
+    fn start_timestamps(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
         self.timestamps
             .start_term(term, &self.context.applied_state.image());
         services.spawn(timestamps::run(

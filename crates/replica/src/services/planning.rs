@@ -1,7 +1,7 @@
 //! Runs the planner, which assigns work to workers, on the leader when the state changes or a timer is due.
 //!
-//! The proposals of one plan are decided before the next plan is made. While there is nothing to propose,
-//! planning takes at most a twentieth of a core.
+//! The next plan is made only after all commands of the previous plan have an outcome. While there is nothing
+//! to propose, planning uses at most 5% of a core.
 
 use std::time::Duration;
 
@@ -17,14 +17,12 @@ use super::context::JobContext;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
 /// plan reads all workers.
-const AFTER_TAKEOVER: Duration = Duration::from_millis(50);
+const FIRST_PLAN_DELAY: Duration = Duration::from_millis(50);
 /// The shortest pause after a plan without commands, so that changes are handled in batches.
 const DEBOUNCE: Duration = Duration::from_millis(2);
 /// After a plan without commands, the planner pauses for this many times as long as the plan took.
 const IDLE_FACTOR: u32 = 20;
-/// How long the leader waits for the outcome of a plan.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a plan that failed with a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(context: JobContext, end: CancellationToken) {
@@ -36,7 +34,7 @@ pub(crate) async fn run(context: JobContext, end: CancellationToken) {
 }
 
 async fn plan_forever(context: &JobContext) {
-    sleep(AFTER_TAKEOVER).await;
+    sleep(FIRST_PLAN_DELAY).await;
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let mut revisions = context.applied_state.subscribe();
     loop {

@@ -40,13 +40,13 @@ pub struct Roles {
     pub(crate) proposer: Proposer,
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
-    /// Follows `Image::role_holder_changes`, so that heartbeats do not wake every waiter.
+    /// Counts the changes of role holders. Waiters watch it, so that mere heartbeats do not wake them.
     pub(crate) holder_changes: watch::Sender<u64>,
 }
 
 impl Roles {
-    /// Proposes a command of a role election on the leader. Fills in a heartbeat's cluster and uptime. A
-    /// rejection, as for a feature level that is too low, is an outcome.
+    /// Proposes a role election command on the leader, after filling in a heartbeat's cluster id and uptime.
+    /// A rejection, for example because the cluster's feature level is too low, is returned as `Ok(Err(_))`.
     pub async fn propose(&self, mut command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
         // Check the feature level first: a replica of an earlier release would stop at an unknown command.
         if self.applied_state.image().supports(&command).is_err() {
@@ -69,7 +69,7 @@ impl Roles {
         Ok(self.proposer.propose(&command, None, deadline).await?.outcome)
     }
 
-    /// Waits until this replica's state shows another fencing token (0 if vacant) or stop request for `role`.
+    /// Waits until the fencing token of `role` (0 if vacant) or its stop flag differs from the given values.
     pub async fn changed(&self, role: &str, token: u64, stop_requested: bool) {
         let mut changes = self.holder_changes.subscribe();
         loop {
@@ -83,11 +83,11 @@ impl Roles {
     }
 
     pub(crate) async fn run(self, leadership: watch::Receiver<Leadership>, stop: CancellationToken) {
-        stop.run_until_cancelled(join(self.announce(), self.expire(leadership)))
+        stop.run_until_cancelled(join(self.notify_holder_changes(), self.expire(leadership)))
             .await;
     }
 
-    async fn announce(&self) {
+    async fn notify_holder_changes(&self) {
         let mut revisions = self.applied_state.subscribe();
         loop {
             let changes = self.applied_state.image().role_holder_changes();
@@ -109,7 +109,7 @@ impl Roles {
         let mut preemptions = Preemptions::default();
         loop {
             let roles = self.applied_state.image().roles();
-            // The time is read after the state, so that it is later than every heartbeat in there.
+            // Read the clock after the state, so that `now` is later than every heartbeat in the state.
             let now = Instant::now();
             let (due, overdue) = (timers.update(&roles, now), preemptions.update(&roles, now));
             let is_leader = leadership.borrow().serving;
@@ -168,7 +168,7 @@ impl Preemptions {
                 let (since, sequence) = before.get(&key).copied().unwrap_or((now, standby.sequence));
                 self.0.insert(key, (since, standby.sequence));
                 let has_waited = |delay_ms| now.duration_since(since) >= Duration::from_millis(delay_ms);
-                // Only a new heartbeat counts, so a dead standby stops no holder.
+                // Require a new heartbeat, so that a dead standby cannot preempt the holder.
                 is_overdue |= standby.sequence != sequence
                     && standby.priority > holder.priority
                     && standby.preempt_after_ms.is_some_and(has_waited);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_expires_a_ttl_and_a_tenth_after_its_heartbeat_was_first_seen() {
+    fn a_candidate_expires_110_percent_of_its_ttl_after_its_last_heartbeat() {
         let (start, mut timers) = (Instant::now(), Timers::default());
         let steps = [
             (0, 1, false),

@@ -23,7 +23,7 @@ use tokio::task::block_in_place;
 use super::quota::{KvSpace, QuotaGauge};
 use crate::base::metrics::ApplyCounters;
 
-/// Compacted changes that are freed while the machine is locked: about a millisecond of work.
+/// The number of compacted changes freed in one step, under the lock: about a millisecond of work.
 const FREE_STEP_CHANGES: usize = 1_024;
 /// The pause between two such steps, in which entries can be applied.
 const FREE_PAUSE: Duration = Duration::from_millis(1);
@@ -71,7 +71,7 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// Runs long work after moving the other tasks of this thread to another one, if the runtime has one.
+/// Runs blocking work. On a multi-threaded runtime, the other tasks of this thread move to another thread.
 pub(crate) fn blocking<T>(task: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => block_in_place(task),
@@ -220,7 +220,6 @@ impl AppliedState {
             let reached = std::mem::replace(&mut index_waiters.waiters, later);
             drop(index_waiters);
             for waiter in reached.into_values() {
-                // The waiter may have given up.
                 let _ = waiter.send(());
             }
         }
@@ -280,7 +279,7 @@ impl AppliedState {
         let image = self.image();
         debug_assert!(
             image.position() >= Some(index),
-            "readers see what they have waited for"
+            "the image must include the awaited index"
         );
         image
     }

@@ -1,36 +1,33 @@
-//! Remembers the digest of the state at each multiple of [`EVERY`] entries, for comparison between replicas.
+//! Keeps a hash of the state at every [`INTERVAL`]-th log index, so that replicas can be compared.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use quorate_types::Index;
 
-/// A digest is remembered at each multiple of this many entries.
-const EVERY: u64 = 1_024;
+const INTERVAL: u64 = 1_024;
 /// The number of digests kept. Replicas can compare while the slowest is at most this many intervals behind.
-const KEPT: usize = 64;
+const DIGESTS_MAX: usize = 64;
 
 /// A hash of the whole state, from `quorate_machine::Image::digest`.
 pub(crate) type Digest = u128;
 
-/// The digests at the most recent multiples of [`EVERY`].
 #[derive(Debug, Default)]
 pub(crate) struct Digests(Mutex<BTreeMap<Index, Digest>>);
 
 impl Digests {
-    /// Records the digest after the entry at `index`, if that is a multiple of [`EVERY`].
+    /// Records the digest after the entry at `index`, if that is a multiple of [`INTERVAL`].
     pub(crate) fn note(&self, index: Index, digest: impl FnOnce() -> Digest) {
-        if !index.0.is_multiple_of(EVERY) {
+        if !index.0.is_multiple_of(INTERVAL) {
             return;
         }
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.insert(index, digest());
-        if kept.len() > KEPT {
+        if kept.len() > DIGESTS_MAX {
             kept.pop_first();
         }
     }
 
-    /// The digest after the entry at `index`, if it is remembered.
     pub(crate) fn at(&self, index: Index) -> Option<Digest> {
         self.0
             .lock()
@@ -52,15 +49,15 @@ mod tests {
     #[test]
     fn only_recent_digests_at_fixed_indexes_are_kept() {
         let digests = Digests::default();
-        digests.note(Index(EVERY + 1), || unreachable!("not a fixed index"));
-        for step in 0..=KEPT as u64 {
-            digests.note(Index(step * EVERY), || Digest::from(step));
+        digests.note(Index(INTERVAL + 1), || unreachable!("not a fixed index"));
+        for step in 0..=DIGESTS_MAX as u64 {
+            digests.note(Index(step * INTERVAL), || Digest::from(step));
         }
         assert_eq!(digests.at(Index(0)), None, "the oldest digest is evicted");
-        assert_eq!(digests.at(Index(EVERY)), Some(1));
+        assert_eq!(digests.at(Index(INTERVAL)), Some(1));
         assert_eq!(
             digests.latest().map(|(index, _)| index),
-            Some(Index(KEPT as u64 * EVERY))
+            Some(Index(DIGESTS_MAX as u64 * INTERVAL))
         );
     }
 }

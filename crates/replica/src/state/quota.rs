@@ -5,7 +5,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A warning is logged when this percentage of the quota is used.
 const WARN_PERCENT: u64 = 80;
 
 /// The memory use and quota of etcd keys, including their history.

@@ -19,7 +19,6 @@ use crate::base::unavailable::Unavailable;
 /// The number of change sets read from history at once. It bounds the memory of one watcher.
 const HISTORY_PAGE: usize = 256;
 
-/// Creates watchers, at most [`WATCHERS_MAX`] at a time. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct WatchHub {
     applied_state: AppliedState,
@@ -85,7 +84,7 @@ impl Watcher {
         self.next
     }
 
-    /// Whether every change that this replica has announced has been delivered.
+    /// Whether this watcher has delivered every change that this replica has made visible to watchers.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.page.is_empty() && self.next > *self.announced.borrow()
@@ -230,7 +229,8 @@ mod tests {
                                     tokio::time::timeout(std::time::Duration::from_millis(100), next).await;
                                 match next {
                                     Ok(Ok(set)) => assert_eq!(set.revision.0, from.0 + number),
-                                    // A thread that stalls for 100 ms can really fall behind the compaction.
+                                    // Cancellation is legitimate only if this thread stalled until its
+                                    // revision was compacted.
                                     Ok(Err(why)) => {
                                         let oldest_retained = applied_state.image().history_floor();
                                         assert!(

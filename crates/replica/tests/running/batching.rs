@@ -1,4 +1,4 @@
-//! Concurrent writes share batches, and none waits for a timer.
+//! Tests that concurrent writes are batched, and that no write waits for a batching timer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use tokio::time::Instant;
 
 use crate::harness::in_30s;
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
 const WRITES: u32 = 20;
@@ -24,7 +24,7 @@ fn a_write_waits_only_for_the_batches_before_it() {
         let latency = MemoryLatency { min: SYNC, max: SYNC };
         let open =
             |()| -> Arc<dyn Store> { Arc::new(MemoryStore::open(&MemoryDisk::new(), latency).unwrap()) };
-        let (network, profiles, stores) = (HeldNetwork::new(), [Profile::Zone; 3], [(); 3].map(open));
+        let (network, profiles, stores) = (TestNetwork::new(), [Profile::Zone; 3], [(); 3].map(open));
         let replicas = &paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let time_for = async |writers: usize| {
             let begun = Instant::now();
@@ -38,7 +38,7 @@ fn a_write_waits_only_for_the_batches_before_it() {
             join_all((0..writers).map(write)).await;
             begun.elapsed()
         };
-        // The first write at each replica registers it as a client.
+        // Warm up: the first write at each replica needs an extra log entry, to register a client session.
         time_for(3).await;
         let alone = time_for(1).await;
         assert!(alone <= 2 * WRITES * SYNC, "one writer: {alone:?}");

@@ -33,7 +33,7 @@ async fn three_replicas_form_in_any_order_and_agree() {
     group.propose(leader, database("books")).await.unwrap();
     let want = group.replica(leader).read(in_30s()).await.unwrap();
     for index in 0..3 {
-        let same = async {
+        let has_database = async {
             loop {
                 if let Ok(stale) = group.replica(index).read_stale()
                     && stale.image.position() >= want.position()
@@ -43,7 +43,7 @@ async fn three_replicas_form_in_any_order_and_agree() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        assert!(timeout(TIMEOUT, same).await.unwrap(), "replica {index}");
+        assert!(timeout(TIMEOUT, has_database).await.unwrap(), "replica {index}");
     }
 }
 
@@ -51,7 +51,7 @@ async fn three_replicas_form_in_any_order_and_agree() {
 async fn a_distant_replica_uses_longer_timeouts() {
     let mut group = Group::new(3);
     group.dial_delay = Duration::from_millis(60);
-    // The others have not started, but their refused connections still show the round trip.
+    // The other replicas have not started, but even a refused connection measures the round-trip time.
     group.start(0).await;
     let status = group.replica(0).status();
     assert!(
@@ -226,8 +226,8 @@ async fn proposals_wait_through_an_election() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     group.crash(leader);
-    // Propose at both survivors at once. The next leader holds the proposal. The other replica redirects to
-    // it, or to the dead leader if it has not noticed the crash yet.
+    // Propose at both survivors at once. The next leader queues the proposal until it is elected. The other
+    // replica redirects to it, or to the dead leader if it has not noticed the crash yet.
     let propose_at = |index: usize| {
         let replica = group.replica(index).clone();
         tokio::spawn(async move {
@@ -266,8 +266,7 @@ async fn proposals_wait_through_an_election() {
     );
 }
 
-/// Replicas are compared by their statuses, so the digest must match the index even while entries are
-/// applied.
+/// A status must report the state hash (digest) of exactly its applied index, even during writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_status_has_the_digest_of_the_index_that_it_names() {
     let group = Group::started(1).await;
@@ -299,7 +298,7 @@ async fn leadership_is_transferred_on_request() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let linked = async {
-        // Only a linked follower can take over.
+        // Wait for a liveness connection (`linked`) to a follower, which a transfer requires.
         while !group
             .replica(leader)
             .status()
@@ -310,7 +309,7 @@ async fn leadership_is_transferred_on_request() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(TIMEOUT, linked).await.expect("the replicas link");
+    timeout(TIMEOUT, linked).await.expect("a follower connects");
     let new = group
         .replica(leader)
         .transfer_leadership(None, in_30s())
@@ -448,7 +447,7 @@ async fn sessions_survive_a_crash_and_expire_without_their_worker() {
         "{fenced:?}"
     );
 
-    sessions.suspect(second.session);
+    sessions.suspect(second.session); // Reports that the worker's stream broke.
     let gone = async {
         while group
             .replica(next)

@@ -1,5 +1,4 @@
-//! A follower catches up over a slow link that carries all of the leader's traffic, and the leader keeps
-//! serving.
+//! Tests that the leader keeps serving while a follower catches up over the leader's slow uplink.
 
 use std::time::Duration;
 
@@ -8,24 +7,24 @@ use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{in_30s, put, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
 const PROFILES: [Profile; 3] = [Profile::Zone; 3];
-const BEHIND: usize = 2;
+const LAGGING: usize = 2;
 /// The total size of the values that the follower misses.
 const BYTES: usize = 6_000_000;
-/// A heartbeat then waits in the link's queue for up to 130 ms, which is more than two heartbeat intervals.
+/// At this bandwidth, a heartbeat queues for up to 130 ms, which is more than two heartbeat intervals.
 const BYTES_PER_SECOND: f64 = 500_000.0;
 
 /// Lets a follower miss `values` writes and catch up. Returns whether it received a snapshot.
 fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
     paused::run(async {
-        let (network, disks) = (HeldNetwork::new(), [(); 3].map(|()| MemoryDisk::new()));
+        let (network, disks) = (TestNetwork::new(), [(); 3].map(|()| MemoryDisk::new()));
         let stores = disks.each_ref().map(paused::store);
         let replicas = paused::cluster_on(&network, &PROFILES, &stores, snapshot).await;
         let leader = &replicas[0];
-        replicas[BEHIND].stop().await;
+        replicas[LAGGING].stop().await;
         let mut last = None;
         for key in 0..values {
             let written = leader.propose(&put(key, BYTES / values), None, in_30s()).await;
@@ -34,10 +33,10 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
         sleep(Duration::from_secs(1)).await;
         let term = leader.leadership().borrow().term;
 
-        network.limit(0, BYTES_PER_SECOND);
-        let (begun, store) = (Instant::now(), paused::store(&disks[BEHIND]));
-        let never = SnapshotEvery::default();
-        let follower = paused::start(&network, &PROFILES, BEHIND, store.clone(), never).await;
+        network.limit_bandwidth(0, BYTES_PER_SECOND);
+        let (begun, store) = (Instant::now(), paused::store(&disks[LAGGING]));
+        let defaults = SnapshotEvery::default();
+        let follower = paused::start(&network, &PROFILES, LAGGING, store.clone(), defaults).await;
         until("the follower's Raft runs", || follower.identity()).await;
         let transfer = Duration::from_secs_f64(BYTES as f64 / BYTES_PER_SECOND);
         while follower.status().applied < last {

@@ -1,5 +1,5 @@
-//! A replica that starts from a copied data directory must stay out of the original cluster, whether it runs
-//! at another address, beside the original, or in its place.
+//! Tests that a replica started from a copied data directory refuses to take part in ("stays out" of) the
+//! original cluster, whether it runs at another address, beside the original, or in its place.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::paused::run;
 use crate::pods::{Pods, SERVICE, host};
 
 const ALL: [usize; 3] = [0, 1, 2];
-/// A copy of pod `n` runs in the slot (an address and a volume) numbered `COPY + n`.
-const COPY: usize = 10;
+/// A copy of pod `n` runs in the slot (an address and a volume) numbered `COPY_SLOT + n`.
+const COPY_SLOT: usize = 10;
 /// Longer than any timeout or interval of the checks that detect copies. The clock is paused.
-const SETTLE: Duration = Duration::from_secs(5);
+const CHECK_TIME: Duration = Duration::from_secs(5);
 
-async fn formed() -> Pods {
+async fn three_pod_cluster() -> Pods {
     let mut pods = Pods::default();
     pods.form(3).await;
     pods
@@ -57,40 +57,40 @@ fn cut(pods: &Pods, slot: usize, others: &[usize], is_cut: bool) {
 
 /// Stops `ordinal` after a write, and gives it its volume from before that write.
 async fn roll_back(pods: &mut Pods, ordinal: usize) {
-    pods.copy_volume(ordinal, COPY);
-    pods.write(ordinal, "forgotten").await;
-    sleep(SETTLE).await;
+    pods.copy_volume(ordinal, COPY_SLOT);
+    pods.write(ordinal, "lost_by_rollback").await;
+    sleep(CHECK_TIME).await;
     pods.stop(ordinal).await;
-    pods.copy_volume(COPY, ordinal);
+    pods.copy_volume(COPY_SLOT, ordinal);
 }
 
 #[test]
 fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         for ordinal in ALL {
-            pods.copy_volume(ordinal, COPY + ordinal);
-            let ip = pods.schedule(COPY + ordinal);
+            pods.copy_volume(ordinal, COPY_SLOT + ordinal);
+            let ip = pods.schedule(COPY_SLOT + ordinal);
             pods.net().dns.insert(format!("q-{ordinal}.drill.svc"), vec![ip]);
         }
         // Stop replica 0, so that its copy finds no process at the original address.
         pods.stop(0).await;
         for ordinal in ALL {
             let config = pods.config(ordinal, &ALL, false, "drill.svc");
-            pods.start_as(COPY + ordinal, config).await;
+            pods.start_as(COPY_SLOT + ordinal, config).await;
         }
         // Make all connections seem to come from a copy. Peers must still not use that address.
-        pods.net().source = Some(pods.ips[&(COPY + 1)]);
+        pods.net().source = Some(pods.ips[&(COPY_SLOT + 1)]);
         for (returning, leaving) in [(0, 1), (1, 2), (2, 0)] {
             pods.start(returning).await;
             pods.ready(&ALL).await;
             pods.stop(leaving).await;
-            sleep(SETTLE).await;
+            sleep(CHECK_TIME).await;
             pods.write(returning, &format!("without_{leaving}")).await;
             assert_eq!(pods.replica(returning).client_ips().len(), 1);
         }
         for ordinal in ALL {
-            let why = why_not_ready(&pods, COPY + ordinal);
+            let why = why_not_ready(&pods, COPY_SLOT + ordinal);
             for part in [
                 "not at its address",
                 &host(ordinal),
@@ -104,13 +104,13 @@ fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
 }
 
 #[test]
-fn another_spelling_of_the_own_address_works() {
+fn a_replica_configured_with_an_alias_of_its_address_is_not_taken_for_a_copy() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         for ordinal in ALL {
             pods.stop(ordinal).await;
         }
-        // Restart under another domain name. No other member is running that could call the first one.
+        // Restart under another domain name. The first replica has no running peer that could verify it.
         for ordinal in ALL {
             let config = pods.config(ordinal, &ALL, false, "peers.svc.cluster.local");
             pods.start_as(ordinal, config).await;
@@ -129,19 +129,19 @@ fn another_spelling_of_the_own_address_works() {
 #[test]
 fn a_clone_stays_out_even_when_the_original_stops() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         for original in ALL {
-            pods.copy_volume(original, COPY);
-            pods.start_as(COPY, pods.config(original, &ALL, false, SERVICE))
+            pods.copy_volume(original, COPY_SLOT);
+            pods.start_as(COPY_SLOT, pods.config(original, &ALL, false, SERVICE))
                 .await;
-            sleep(SETTLE).await;
+            sleep(CHECK_TIME).await;
             pods.stop(original).await;
-            sleep(SETTLE).await;
-            let why = why_not_ready(&pods, COPY);
+            sleep(CHECK_TIME).await;
+            let why = why_not_ready(&pods, COPY_SLOT);
             assert!(why.contains("another process is running"), "{why}");
             pods.start(original).await;
             pods.ready(&ALL).await;
-            pods.stop(COPY).await;
+            pods.stop(COPY_SLOT).await;
         }
     });
 }
@@ -149,16 +149,17 @@ fn a_clone_stays_out_even_when_the_original_stops() {
 #[test]
 fn a_clone_that_started_out_of_reach_stops_when_it_reaches_a_peer() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         let term = pods.replica(0).leadership().borrow().term;
-        pods.copy_volume(0, COPY);
-        pods.schedule(COPY);
-        cut(&pods, COPY, &ALL, true);
-        pods.start_as(COPY, pods.config(0, &ALL, false, SERVICE)).await;
-        sleep(SETTLE).await;
-        assert!(pods.replica(COPY).identity().is_some(), "the clone must run");
-        cut(&pods, COPY, &ALL, false);
-        let why = fault(&pods, COPY).await;
+        pods.copy_volume(0, COPY_SLOT);
+        pods.schedule(COPY_SLOT);
+        cut(&pods, COPY_SLOT, &ALL, true);
+        pods.start_as(COPY_SLOT, pods.config(0, &ALL, false, SERVICE))
+            .await;
+        sleep(CHECK_TIME).await;
+        assert!(pods.replica(COPY_SLOT).identity().is_some(), "the clone must run");
+        cut(&pods, COPY_SLOT, &ALL, false);
+        let why = fault(&pods, COPY_SLOT).await;
         assert!(why.contains("another process is running"), "{why}");
         pods.write(0, "undisturbed").await;
         assert_eq!(pods.replica(0).leadership().borrow().term, term);
@@ -169,11 +170,11 @@ fn a_clone_that_started_out_of_reach_stops_when_it_reaches_a_peer() {
 fn a_rolled_back_replica_stays_out_until_it_rejoins_empty() {
     for was_leader in [false, true] {
         run(async {
-            let mut pods = formed().await;
+            let mut pods = three_pod_cluster().await;
             let old = (leader(&pods) + usize::from(!was_leader)) % 3;
             roll_back(&mut pods, old).await;
             pods.start(old).await;
-            sleep(SETTLE).await;
+            sleep(CHECK_TIME).await;
             let why = why_not_ready(&pods, old);
             assert!(why.contains("an older copy"), "{why}");
             pods.write((old + 1) % 3, "without_it").await;
@@ -187,18 +188,18 @@ fn a_rolled_back_replica_stays_out_until_it_rejoins_empty() {
 }
 
 #[test]
-fn the_peers_remember_a_stored_index_across_a_rolling_restart() {
+fn peers_detect_a_rolled_back_replica_even_after_their_own_restart() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         roll_back(&mut pods, 0).await;
         for ordinal in [1, 2] {
             pods.stop(ordinal).await;
             pods.start(ordinal).await;
-            sleep(SETTLE).await;
+            sleep(CHECK_TIME).await;
             pods.ready(&[1, 2]).await;
         }
         pods.start(0).await;
-        sleep(SETTLE).await;
+        sleep(CHECK_TIME).await;
         assert!(why_not_ready(&pods, 0).contains("an older copy"));
     });
 }
@@ -206,7 +207,7 @@ fn the_peers_remember_a_stored_index_across_a_rolling_restart() {
 #[test]
 fn a_rolled_back_replica_that_cannot_dial_stops_when_a_peer_calls_it() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         let leader = leader(&pods);
         let old = (leader + 1) % 3;
         roll_back(&mut pods, old).await;
@@ -224,7 +225,7 @@ fn a_rolled_back_replica_that_cannot_dial_stops_when_a_peer_calls_it() {
 #[test]
 fn a_rolled_back_replica_elects_no_follower_that_lacks_an_acknowledged_write() {
     run(async {
-        let mut pods = formed().await;
+        let mut pods = three_pod_cluster().await;
         let leader = leader(&pods);
         let (old, behind) = ((leader + 1) % 3, (leader + 2) % 3);
         pods.stop(behind).await;
@@ -233,11 +234,11 @@ fn a_rolled_back_replica_elects_no_follower_that_lacks_an_acknowledged_write() {
         let pair = (pods.ips[&leader], pods.ips[&behind]);
         pods.net().dropped.insert(pair);
         pods.start(behind).await;
-        sleep(SETTLE).await;
+        sleep(CHECK_TIME).await;
         pods.stop(leader).await;
 
         pods.start(old).await;
-        sleep(SETTLE).await;
+        sleep(CHECK_TIME).await;
         assert!(why_not_ready(&pods, old).contains("an older copy"));
         assert!(!pods.replica(behind).leadership().borrow().is_me);
     });

@@ -1,6 +1,6 @@
 //! A leader that was replaced without noticing serves no stale read, whatever reaches it afterwards.
 //!
-//! Three whole replicas run on a paused clock. The old leader has longer timeouts than its followers, which
+//! Three replicas run on a paused clock. The old leader has longer timeouts than its followers, which
 //! stands for a process that was frozen: it still believes that it leads when its successor has acknowledged
 //! a write.
 
@@ -11,49 +11,47 @@ use quorate_replica::{Profile, Replica};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{database, in_30s, until};
-use crate::held_network::{Flow, HeldNetwork};
+use crate::held_network::{Flow, TestNetwork};
 use crate::paused;
 
-/// The replica that leads at first.
-const OLD: usize = 0;
+const OLD_LEADER: usize = 0;
 /// The database that only the new leader has created.
 const NEW_DATABASE: &str = "after";
 /// Long enough to deliver all messages in flight, and too short for any timeout to fire.
-const SETTLE: Duration = Duration::from_millis(10);
+const DELIVERY_TIME: Duration = Duration::from_millis(10);
 
 fn touches_old(flow: Flow) -> bool {
-    flow.caller == OLD || flow.callee == OLD
+    flow.caller == OLD_LEADER || flow.callee == OLD_LEADER
 }
 
-/// Cuts [`OLD`] off while the acknowledgements of its last entry are in flight, and lets its successor commit
-/// a write.
-async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
+/// Isolates the leader while its last entry's acknowledgements are in flight. Its successor commits a write.
+async fn depose(network: &Arc<TestNetwork>) -> Vec<Replica> {
     let replicas = paused::cluster(network, &[Profile::Zone, Profile::Lan, Profile::Lan]).await;
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
-    let old = replicas[OLD].clone();
+    let old = replicas[OLD_LEADER].clone();
     old.propose(&database("before"), None, in_30s()).await.unwrap();
-    sleep(SETTLE).await;
+    sleep(DELIVERY_TIME).await;
 
-    network.hold(|flow| flow.caller == OLD && flow.is_response);
+    network.block(|flow| flow.caller == OLD_LEADER && flow.is_response);
     tokio::spawn(async move { old.propose(&database("in_flight"), None, in_30s()).await });
-    sleep(SETTLE).await;
-    network.hold(touches_old);
+    sleep(DELIVERY_TIME).await;
+    network.block(touches_old);
 
     let new = until("a new leader", || (1..3).find(serves)).await;
     let create = database(NEW_DATABASE);
     let created = replicas[new].propose(&create, None, in_30s()).await;
     created.unwrap().outcome.unwrap();
-    assert!(serves(&OLD), "the old leader must not have noticed");
+    assert!(serves(&OLD_LEADER), "the old leader must not have noticed");
     replicas
 }
 
-/// Whether a read at the deposed leader misses the new leader's write, while `meanwhile` opens parts of the
-/// network.
-fn reads_stale(meanwhile: impl AsyncFnOnce(&HeldNetwork)) -> bool {
+/// Whether a read at the deposed leader misses the new leader's write, while `meanwhile` unblocks some
+/// traffic.
+fn reads_stale(meanwhile: impl AsyncFnOnce(&TestNetwork)) -> bool {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = depose(&network).await;
-        let read = replicas[OLD].read(Instant::now() + Duration::from_secs(1));
+        let read = replicas[OLD_LEADER].read(Instant::now() + Duration::from_secs(1));
         let (read, ()) = tokio::join!(read, meanwhile(&network));
         read.is_ok_and(|image| !image.has_database(NEW_DATABASE))
     })
@@ -61,21 +59,22 @@ fn reads_stale(meanwhile: impl AsyncFnOnce(&HeldNetwork)) -> bool {
 
 /// The followers respond to the old leader again, with their new votes. The new leader's entries do not reach
 /// it.
-async fn followers_respond(network: &HeldNetwork) {
-    sleep(SETTLE).await;
-    network.hold(|flow| flow.callee == OLD);
+async fn followers_respond(network: &TestNetwork) {
+    sleep(DELIVERY_TIME).await;
+    network.block(|flow| flow.callee == OLD_LEADER);
 }
 
-/// The old acknowledgements arrive one after the other. The first commits the entry, so the old leader sends
-/// its commit index to the other follower. The second must not count as the response to that later request.
-async fn old_acknowledgements_arrive(network: &HeldNetwork) {
-    sleep(SETTLE).await;
+/// Delivers the followers' delayed acknowledgements one at a time. The first commits the entry, so the old
+/// leader sends its commit index to the other follower. The second must not be taken for the response to that
+/// newer request, which would confirm the leadership.
+async fn old_acknowledgements_arrive(network: &TestNetwork) {
+    sleep(DELIVERY_TIME).await;
     for last in [1, 2] {
-        network.hold(move |flow| {
-            let is_released = flow.caller == OLD && flow.is_response && flow.callee <= last;
+        network.block(move |flow| {
+            let is_released = flow.caller == OLD_LEADER && flow.is_response && flow.callee <= last;
             touches_old(flow) && !is_released
         });
-        sleep(SETTLE).await;
+        sleep(DELIVERY_TIME).await;
     }
 }
 

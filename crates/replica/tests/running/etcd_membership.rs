@@ -1,4 +1,4 @@
-//! Members publish their addresses, and a learner that is never promoted warns. The clock is paused.
+//! Tests that members publish their client addresses, and that a learner warns if it is never promoted.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn is_advertised(pods: &Pods, address: &str) -> bool {
 }
 
 #[test]
-fn a_member_publishes_its_client_address_and_a_copy_does_not() {
+fn a_member_publishes_its_client_address_but_a_process_on_a_copied_volume_cannot() {
     run(async {
         let mut pods = Pods::default();
         pods.form(3).await;
@@ -29,7 +29,7 @@ fn a_member_publishes_its_client_address_and_a_copy_does_not() {
         };
         pods.stop(2).await;
         pods.copy_volume(2, COPY);
-        pods.start_as(COPY, advertising(&pods, "copy:1", "drill")).await;
+        pods.start_as(COPY, advertising(&pods, "copy:1", "other")).await;
         sleep(Duration::from_secs(5)).await;
         assert!(!is_advertised(&pods, "copy:1"));
 

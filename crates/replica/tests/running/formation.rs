@@ -9,20 +9,20 @@ use crate::harness::until;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE, host};
 
-const FIRST: [usize; 3] = [0, 1, 2];
+const FOUNDERS: [usize; 3] = [0, 1, 2];
 const SURVIVORS: [usize; 2] = [3, 4];
 /// Longer than a replica waits for DNS.
-const MINUTE: Duration = Duration::from_secs(60);
+const LONG_WAIT: Duration = Duration::from_secs(60);
 
-/// Five voters, of which the first three come back empty at new addresses. DNS has not changed yet.
+/// Starts five voters, and restarts the first three (the founders) empty at new addresses. DNS stays stale.
 async fn three_of_five_lost(pods: &mut Pods) {
     pods.form(5).await;
-    for ordinal in FIRST {
+    for ordinal in FOUNDERS {
         pods.delete(ordinal).await;
         pods.wipe(ordinal);
     }
     sleep(Duration::from_secs(5)).await;
-    for ordinal in FIRST {
+    for ordinal in FOUNDERS {
         pods.start(ordinal).await;
     }
 }
@@ -37,8 +37,8 @@ fn drop_dials(pods: &Pods, from: &[usize], to: &[usize]) {
 
 /// After a minute, none of the first three has a cluster, and each reports `why`.
 async fn assert_waiting(pods: &Pods, why: &str) {
-    sleep(MINUTE).await;
-    for ordinal in FIRST {
+    sleep(LONG_WAIT).await;
+    for ordinal in FOUNDERS {
         let replica = pods.replica(ordinal);
         let waiting = replica.waiting().borrow().clone();
         assert_eq!(replica.identity(), None, "q-{ordinal} formed a cluster");
@@ -47,7 +47,7 @@ async fn assert_waiting(pods: &Pods, why: &str) {
 }
 
 #[test]
-fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
+fn empty_pods_find_the_survivors_despite_stale_dns() {
     let stale_responses: [fn(&Pods); 4] = [
         |_| {},
         |pods| _ = pods.net().dns.remove(SERVICE),
@@ -56,7 +56,7 @@ fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
                 .dns
                 .retain(|name, _| !SURVIVORS.map(host).contains(name))
         },
-        // Only the first pods' own names are current.
+        // Only the founders' names resolve, and the Service lists only pod 0.
         |pods| {
             pods.net()
                 .dns
@@ -68,7 +68,7 @@ fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
         run(async {
             let mut pods = Pods::default();
             three_of_five_lost(&mut pods).await;
-            drop_dials(&pods, &SURVIVORS, &FIRST);
+            drop_dials(&pods, &SURVIVORS, &FOUNDERS);
             pods.refresh_dns();
             make_stale(&pods);
             sleep(Duration::from_secs(30)).await;
@@ -86,30 +86,30 @@ fn survivors_that_dial_old_addresses_are_found_whatever_dns_has_cached() {
 }
 
 #[test]
-fn a_member_that_dials_one_empty_replica_stops_all_of_them() {
+fn a_survivor_that_reaches_one_empty_replica_keeps_all_of_them_from_bootstrapping() {
     run(async {
         let mut pods = Pods::default();
-        pods.is_plain_list = true;
+        pods.has_static_members = true;
         pods.form(5).await;
         pods.delete(4).await;
-        for ordinal in FIRST {
+        for ordinal in FOUNDERS {
             pods.stop(ordinal).await;
             pods.wipe(ordinal);
         }
         drop_dials(&pods, &[3], &[0, 2]);
         sleep(Duration::from_secs(5)).await;
-        for ordinal in FIRST {
+        for ordinal in FOUNDERS {
             pods.start(ordinal).await;
         }
         assert_waiting(&pods, "quorate recover").await;
 
         // Follow the message's steps for a new, empty cluster: delete the survivor and restart the others.
         pods.delete(3).await;
-        for ordinal in FIRST {
+        for ordinal in FOUNDERS {
             pods.stop(ordinal).await;
             pods.start(ordinal).await;
         }
-        pods.ready(&FIRST).await;
+        pods.ready(&FOUNDERS).await;
     });
 }
 
@@ -117,35 +117,35 @@ fn a_member_that_dials_one_empty_replica_stops_all_of_them() {
 fn a_single_founder_forms_no_second_cluster() {
     run(async {
         let mut pods = Pods::default();
-        pods.is_plain_list = true;
+        pods.has_static_members = true;
         pods.form(3).await;
         pods.stop(0).await;
         pods.wipe(0);
         sleep(Duration::from_secs(5)).await;
         pods.start_with(0, &[0], false).await;
-        sleep(MINUTE).await;
+        sleep(LONG_WAIT).await;
         assert_eq!(pods.replica(0).identity(), None);
     });
 }
 
 #[test]
-fn a_pod_that_does_not_respond_is_waited_for_and_a_foreign_address_is_not() {
+fn bootstrap_waits_for_an_unresponsive_pod_only_if_it_belongs_to_the_stateful_set() {
     run(async {
         let mut pods = Pods::default();
         pods.schedule(3);
-        for ordinal in FIRST {
+        for ordinal in FOUNDERS {
             pods.start(ordinal).await;
         }
         pods.refresh_dns();
         assert_waiting(&pods, "waiting for q-3").await;
         // Without its DNS name, the address is still in the Service but is no pod of the StatefulSet.
         pods.net().dns.remove(&host(3));
-        pods.ready(&FIRST).await;
+        pods.ready(&FOUNDERS).await;
     });
 }
 
 #[test]
-fn a_new_set_forms_at_once() {
+fn a_new_stateful_set_bootstraps_without_delay() {
     for (size, has_service) in [(3, true), (5, true), (3, false)] {
         run(async {
             let mut pods = Pods::default();
@@ -156,7 +156,7 @@ fn a_new_set_forms_at_once() {
             if !has_service {
                 pods.net().dns.remove(SERVICE);
             }
-            let took = pods.ready(&FIRST).await;
+            let took = pods.ready(&FOUNDERS).await;
             assert!(
                 took < Duration::from_secs(if size == 3 { 1 } else { 3 }),
                 "{size}: {took:?}"
@@ -181,7 +181,7 @@ fn a_new_cluster_forms_once_every_survivor_is_seen_empty() {
             }
             sleep(Duration::from_secs(5)).await;
         }
-        pods.ready(&FIRST).await;
+        pods.ready(&FOUNDERS).await;
         assert_ne!(pods.replica(0).identity().unwrap().0, old);
     });
 }
@@ -195,11 +195,11 @@ fn empty_pods_join_a_later_pod_that_is_a_cluster_of_one() {
             pods.start_with(3, &[3], false).await;
             pods.ready(&[3]).await;
             let (recovered, _) = pods.replica(3).identity().unwrap();
-            for ordinal in FIRST {
-                pods.start_with(ordinal, &FIRST, joins).await;
+            for ordinal in FOUNDERS {
+                pods.start_with(ordinal, &FOUNDERS, joins).await;
             }
             pods.refresh_dns();
-            for ordinal in FIRST {
+            for ordinal in FOUNDERS {
                 let (cluster, _) = until("a member", || pods.replica(ordinal).identity()).await;
                 assert_eq!(cluster, recovered);
             }

@@ -13,25 +13,27 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{Group, TIMEOUT, database, in_30s, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
-/// The number of ids that one write allocates.
-const COUNT: u64 = 3;
+const IDS_PER_WRITE: u64 = 3;
 
-fn ids() -> Command {
-    Command::from(AllocId { count: COUNT })
+fn alloc_ids() -> Command {
+    Command::from(AllocId { count: IDS_PER_WRITE })
 }
 
 fn first_id(outcome: Outcome) -> u64 {
     match outcome {
-        Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: COUNT })) => first,
+        Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated {
+            first,
+            count: IDS_PER_WRITE,
+        })) => first,
         other => panic!("{other:?}"),
     }
 }
 
 async fn allocate(replica: &Replica) -> u64 {
-    first_id(replica.propose_anywhere(ids(), in_30s()).await.unwrap().0)
+    first_id(replica.propose_anywhere(alloc_ids(), in_30s()).await.unwrap().0)
 }
 
 /// Asserts that the allocated ids have no gaps, so no write was executed twice or without a response.
@@ -39,11 +41,10 @@ fn assert_no_gaps(mut first_ids: Vec<u64>, writes: usize) {
     assert_eq!(first_ids.len(), writes, "every write has a response");
     first_ids.sort_unstable();
     for pair in first_ids.windows(2) {
-        assert_eq!(pair[1], pair[0] + COUNT, "no gap and no duplicate");
+        assert_eq!(pair[1], pair[0] + IDS_PER_WRITE, "no gap and no duplicate");
     }
 }
 
-/// Concurrent writers that count their completed writes.
 struct Writers {
     tasks: JoinSet<Vec<u64>>,
     completed: Arc<AtomicUsize>,
@@ -90,9 +91,8 @@ impl Writers {
     }
 }
 
-/// Crashes all replicas but `survivor`, and waits until it knows no leader. Its links must be up first:
-/// only a broken link is evidence of a crash. The leader crashes last, so that no election can begin in
-/// between.
+/// Crashes all replicas but `survivor`, and waits until it knows no leader. It detects a crash by a broken
+/// liveness connection (link), so those must be up first. The leader crashes last, to avoid an election.
 async fn crash_all_but(group: &mut Group, survivor: usize) {
     let linked = async {
         loop {
@@ -218,10 +218,10 @@ async fn reads_at_a_follower_are_never_stale() {
     let leader = group.leader().await;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for number in 0..100 {
-        let written = group.propose(leader, ids()).await;
+        let written = group.propose(leader, alloc_ids()).await;
         let decided = group
             .replica(leader)
-            .propose(&ids(), None, in_30s())
+            .propose(&alloc_ids(), None, in_30s())
             .await
             .unwrap();
         assert!(first_id(written) < first_id(decided.outcome));
@@ -239,7 +239,7 @@ async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
     let follower = (leader + 1) % 3;
     let written = group
         .replica(leader)
-        .propose(&ids(), None, in_30s())
+        .propose(&alloc_ids(), None, in_30s())
         .await
         .unwrap();
     let reads: Vec<_> = (0..100)
@@ -265,7 +265,7 @@ async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
 
     let brief = || Instant::now() + Duration::from_millis(200);
     let not_leader = |error: &Unavailable| matches!(error, Unavailable::NotLeader { leader: None, .. });
-    let error = replica.propose_anywhere(ids(), brief()).await.unwrap_err();
+    let error = replica.propose_anywhere(alloc_ids(), brief()).await.unwrap_err();
     assert!(not_leader(&error), "{error:?}");
     let error = replica.read_anywhere(brief()).await.map(|_| ()).unwrap_err();
     assert!(not_leader(&error), "{error:?}");
@@ -283,12 +283,12 @@ async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
 #[test]
 fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
         let node = |index: usize| replicas[index].identity().unwrap().1;
-        // With equal logs the higher node id is the candidate. It never learns that it has the vote.
+        // With equal logs, the replica with the higher node id campaigns. Block the vote response to it.
         let (voter, candidate) = if node(1) < node(2) { (1, 2) } else { (2, 1) };
-        network.hold(move |flow| flow.caller == candidate && flow.callee == voter && flow.is_response);
+        network.block(move |flow| flow.caller == candidate && flow.callee == voter && flow.is_response);
         replicas[0].stop().await;
         let named = || Some(replicas[voter].leadership().borrow().leader.as_ref()?.node);
         until("a vote", || named().filter(|named| *named == node(candidate))).await;
@@ -296,7 +296,7 @@ fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
         replicas[candidate].stop().await;
         let deadline = Instant::now() + Duration::from_secs(2);
         let error = replicas[voter]
-            .propose_anywhere(ids(), deadline)
+            .propose_anywhere(alloc_ids(), deadline)
             .await
             .unwrap_err();
         assert!(
@@ -307,7 +307,7 @@ fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
 }
 
 #[tokio::test]
-async fn many_concurrent_writes_use_several_clients_and_all_succeed() {
+async fn thousands_of_concurrent_forwarded_writes_all_succeed() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let follower = group.replica((leader + 1) % 3);
@@ -324,7 +324,7 @@ async fn writes_beyond_the_limit_are_rejected_at_once() {
     crash_all_but(&mut group, survivor).await;
     let replica = group.replica(survivor);
     let deadline = Instant::now() + Duration::from_secs(2);
-    let writes = (0..PROPOSALS_IN_FLIGHT_MAX + 10).map(|_| replica.propose_anywhere(ids(), deadline));
+    let writes = (0..PROPOSALS_IN_FLIGHT_MAX + 10).map(|_| replica.propose_anywhere(alloc_ids(), deadline));
     let outcomes = join_all(writes).await;
     let rejected = outcomes
         .iter()
@@ -345,17 +345,17 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
     group.ahead_ms.store(2 * CLIENT_IDLE_MS, Ordering::Relaxed);
     let moved = group
         .replica(leader)
-        .propose(&ids(), None, in_30s())
+        .propose(&alloc_ids(), None, in_30s())
         .await
         .unwrap();
-    assert_eq!(first_id(moved.outcome), before + COUNT);
+    assert_eq!(first_id(moved.outcome), before + IDS_PER_WRITE);
     let idle = group
         .replica(leader)
         .read(in_30s())
         .await
         .unwrap()
         .clients_to_evict();
-    // The leader's own eviction task may be faster.
+    // `idle` may be empty, if the leader's own eviction task ran first.
     group
         .propose(leader, Command::EvictClients { clients: idle })
         .await
@@ -370,7 +370,7 @@ async fn a_replica_that_was_evicted_as_a_client_registers_again() {
             .clients,
         0
     );
-    assert_eq!(allocate(follower).await, before + 2 * COUNT);
+    assert_eq!(allocate(follower).await, before + 2 * IDS_PER_WRITE);
     let image = follower.read_anywhere(in_30s()).await.unwrap();
     assert_eq!(image.counts().clients, 1, "registered again");
 }

@@ -21,7 +21,7 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, SnapshotId, Store};
 use quorate_types::MemberName;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The timeout of every wait. No condition takes nearly this long on any machine.
+/// The timeout of every wait. It is generous, so that slow machines do not fail tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A replica on a runtime of its own, so that it can be killed.
@@ -62,7 +62,7 @@ impl Clock for ShiftedClock {
     }
 }
 
-/// TCP to replicas that are farther away: every dial takes this much longer.
+/// A TCP network that delays every dial by this duration, to simulate distance.
 struct SlowDials(Duration);
 
 impl Network for SlowDials {
@@ -83,7 +83,7 @@ impl Network for SlowDials {
 }
 
 /// `RUST_LOG=quorate=debug cargo test ... -- --nocapture` shows the replicas' logs.
-fn log() {
+fn init_logging() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -133,7 +133,7 @@ impl Host {
 
 impl Group {
     pub(crate) fn new(size: usize) -> Self {
-        log();
+        init_logging();
         let mut host = Host::new();
         let listed = (0..size).map(|index| host.replica(index)).collect();
         let disks = (0..size).map(|index| (index, MemoryDisk::new())).collect();
@@ -152,7 +152,7 @@ impl Group {
         }
     }
 
-    /// Makes a replica silent on its liveness address, by binding a listener there that never responds.
+    /// Makes a replica fail its peers' liveness checks, by binding a mute listener at its liveness address.
     pub(crate) fn silence(&mut self, index: usize) {
         let address = &self.listed[index].liveness_address;
         self.silenced = Some((index, std::net::TcpListener::bind(address).unwrap()));
@@ -242,9 +242,8 @@ impl Group {
         index
     }
 
-    /// Moves replica `index` to a new host in the member list, with the same ports. It listens there from its
-    /// next start on.
-    pub(crate) fn list_elsewhere(&mut self, index: usize) {
+    /// Gives replica `index` a new IP address in the member list. It listens there after its next start.
+    pub(crate) fn assign_new_host(&mut self, index: usize) {
         let (host, listed) = (Host::new().host, &mut self.listed[index]);
         for address in [
             &mut listed.peer_address,
@@ -265,7 +264,6 @@ impl Group {
         self.disks[&index].crash();
     }
 
-    /// Waits for a serving leader, and returns its index.
     pub(crate) async fn leader(&self) -> usize {
         let serves = |index: &usize| self.replica(*index).leadership().borrow().serving;
         until("a leader", || self.nodes.keys().copied().find(serves)).await

@@ -1,5 +1,4 @@
-//! A network in memory on which a test can hold back the bytes of chosen connections, or limit their
-//! bandwidth.
+//! An in-memory network on which a test can block chosen connections, or limit their bandwidth.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 const BUFFER_BYTES: usize = 64 * 1024;
-/// A write up to this size does not keep its connection from queueing the next one on a limited link.
+/// On a limited link, a connection waits for a larger write to arrive before it sends the next one.
 const SMALL_BYTES: usize = 4 * 1024;
 /// TCP's initial congestion window. On a limited link it doubles with each round trip, up to
 /// [`BUFFER_BYTES`].
@@ -27,7 +26,7 @@ pub(crate) struct Flow {
     pub(crate) is_response: bool,
 }
 
-type IsHeld = Box<dyn Fn(Flow) -> bool + Send + Sync>;
+type IsBlocked = Box<dyn Fn(Flow) -> bool + Send + Sync>;
 
 /// A link that carries everything that one host sends, in the order in which it was sent.
 struct Uplink {
@@ -47,36 +46,40 @@ impl Uplink {
     }
 }
 
-pub(crate) struct HeldNetwork {
+pub(crate) struct TestNetwork {
     /// By address: the listening host and its backlog.
     listeners: Mutex<BTreeMap<String, (usize, mpsc::UnboundedSender<DuplexStream>)>>,
-    is_held: watch::Sender<IsHeld>,
+    is_blocked: watch::Sender<IsBlocked>,
     uplink: Arc<Mutex<Option<Uplink>>>,
     breaks_after: Arc<Mutex<Duration>>,
 }
 
-impl HeldNetwork {
+impl TestNetwork {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             listeners: Mutex::default(),
-            is_held: watch::Sender::new(Box::new(|_| false)),
+            is_blocked: watch::Sender::new(Box::new(|_| false)),
             uplink: Arc::default(),
             breaks_after: Arc::new(Mutex::new(Duration::MAX)),
         })
     }
 
-    pub(crate) fn hold(&self, is_held: impl Fn(Flow) -> bool + Send + Sync + 'static) {
-        drop(self.is_held.send_replace(Box::new(is_held)));
+    pub(crate) fn unblock_all(&self) {
+        self.block(|_| false);
     }
 
-    /// From now on, a connection breaks when its bytes have been held for this long.
-    pub(crate) fn break_held_after(&self, limit: Duration) {
+    /// Delays the bytes of the matching flows until a later call unblocks them. Replaces the previous rule.
+    pub(crate) fn block(&self, is_blocked: impl Fn(Flow) -> bool + Send + Sync + 'static) {
+        drop(self.is_blocked.send_replace(Box::new(is_blocked)));
+    }
+
+    /// From now on, a connection breaks when its bytes have been blocked for this long.
+    pub(crate) fn break_blocked_after(&self, limit: Duration) {
         *self.breaks_after.lock().unwrap() = limit;
     }
 
-    /// From now on, all that `host` sends shares this bandwidth. Each busy connection has up to 64 KiB in the
-    /// queue.
-    pub(crate) fn limit(&self, host: usize, bytes_per_second: f64) {
+    /// Limits the total outgoing bandwidth of `host`. Each busy connection queues up to 64 KiB.
+    pub(crate) fn limit_bandwidth(&self, host: usize, bytes_per_second: f64) {
         *self.uplink.lock().unwrap() = Some(Uplink {
             host,
             bytes_per_second,
@@ -104,7 +107,7 @@ impl HeldNetwork {
                 from,
                 to,
                 flow,
-                self.is_held.subscribe(),
+                self.is_blocked.subscribe(),
                 Arc::clone(&self.uplink),
                 Arc::clone(&self.breaks_after),
             ));
@@ -117,7 +120,7 @@ async fn deliver(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     flow: Flow,
-    mut is_held: watch::Receiver<IsHeld>,
+    mut is_blocked: watch::Receiver<IsBlocked>,
     uplink: Arc<Mutex<Option<Uplink>>>,
     breaks_after: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
@@ -133,7 +136,7 @@ async fn deliver(
         loop {
             let length = from.read(&mut buffer[..window]).await?;
             let limit = *breaks_after.lock().unwrap();
-            let released = is_held.wait_for(|is_held| !is_held(flow));
+            let released = is_blocked.wait_for(|is_blocked| !is_blocked(flow));
             let is_open = matches!(timeout(limit, released).await, Ok(Ok(_)));
             if length == 0 || !is_open {
                 return io::Result::Ok(());
@@ -166,7 +169,7 @@ async fn deliver(
 }
 
 struct Host {
-    network: Arc<HeldNetwork>,
+    network: Arc<TestNetwork>,
     index: usize,
 }
 

@@ -19,8 +19,8 @@ async fn an_interrupted_snapshot_transfer_resumes() {
             group.start(index).await;
         }
         let leader = group.leader().await;
-        let behind = (leader + 1) % 3;
-        group.crash(behind);
+        let lagging = (leader + 1) % 3;
+        group.crash(lagging);
         for number in 0..450 {
             group.propose(leader, put(number, 8 * 1_024)).await.unwrap();
         }
@@ -38,14 +38,14 @@ async fn an_interrupted_snapshot_transfer_resumes() {
             );
         }
         group.received = Some((id, bytes));
-        group.start(behind).await;
-        // A read waits for a leader but not for the replica's own start, so wait for that here.
-        until("the follower starts", || group.replica(behind).identity()).await;
+        group.start(lagging).await;
+        // A read fails until the replica has started Raft, so wait for that first.
+        until("the follower starts", || group.replica(lagging).identity()).await;
 
         let want = group.replica(leader).read(in_30s()).await.unwrap();
-        let got = group.replica(behind).read_anywhere(in_30s()).await.unwrap();
+        let got = group.replica(lagging).read_anywhere(in_30s()).await.unwrap();
         assert_eq!(got.content_digest(), want.content_digest(), "{name}");
-        assert_eq!(group.nodes[&behind].store.snapshot().unwrap().id, id, "{name}");
+        assert_eq!(group.nodes[&lagging].store.snapshot().unwrap().id, id, "{name}");
     }
 }
 
@@ -53,15 +53,15 @@ async fn an_interrupted_snapshot_transfer_resumes() {
 async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
-    let behind = (leader + 1) % 3;
-    group.crash(behind);
+    let lagging = (leader + 1) % 3;
+    group.crash(lagging);
     let replica = group.replica(leader);
     let write = |number| replica.propose_anywhere(put(number, 8 * 1_024), in_30s());
     let written = join_all((0..1_000).map(write)).await;
     let last = written.into_iter().map(|written| written.unwrap().1).max();
-    group.start(behind).await;
+    group.start(lagging).await;
 
-    let replica = group.replica(behind);
+    let replica = group.replica(lagging);
     let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
     let applied = until("the follower is ready", is_ready).await;
     assert!(applied >= last, "ready at {applied:?} of {last:?}");
@@ -69,8 +69,8 @@ async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
 
 #[tokio::test]
 async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
-    // Thousands of entries to write: three times as many as a ready replica may lack.
-    const THOUSANDS: u64 = 15;
+    // Batches of 1,000 entries to write. A ready replica may lag by at most 5,000 entries.
+    const BATCHES: u64 = 15;
     for (name, entries) in [("from the log", 1_000_000), ("from a snapshot", 10_000)] {
         let mut group = Group::new(3);
         group.snapshot = SnapshotEvery { entries, keep: 10 };
@@ -78,21 +78,21 @@ async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
             group.start(index).await;
         }
         let leader = group.leader().await;
-        let behind = (leader + 1) % 3;
-        group.crash(behind);
+        let lagging = (leader + 1) % 3;
+        group.crash(lagging);
         let replica = group.replica(leader);
-        for _ in 0..THOUSANDS {
+        for _ in 0..BATCHES {
             let write = |_| replica.propose_anywhere(Command::from(AllocId { count: 1 }), in_30s());
             for written in join_all((0..1_000).map(write)).await {
                 written.unwrap().0.unwrap();
             }
         }
-        group.start(behind).await;
+        group.start(lagging).await;
 
-        let replica = group.replica(behind);
+        let replica = group.replica(lagging);
         let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
         let applied = until("the follower is ready", is_ready).await;
         let applied = applied.map_or(0, |applied| applied.0);
-        assert!(applied >= (THOUSANDS - 5) * 1_000, "{name}: ready at {applied}");
+        assert!(applied >= (BATCHES - 5) * 1_000, "{name}: ready at {applied}");
     }
 }

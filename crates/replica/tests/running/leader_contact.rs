@@ -1,5 +1,5 @@
-//! A replica notices when it cannot reach a working leader, and does not mistake a failover for that.
-//! Such a replica also reports that it is not ready.
+//! Tests that a replica notices when it cannot reach a working leader, but not during a normal failover. It
+//! is "cut off" after about 1 s without heartbeats, and has "lost" the leader after 3 s of failed checks.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
 use crate::harness::{in_30s, until};
-use crate::held_network::{Flow, HeldNetwork};
+use crate::held_network::{Flow, TestNetwork};
 use crate::paused;
 
 /// The replicas that have lost the leader.
@@ -44,18 +44,18 @@ fn a_replica_without_a_working_leader_notices() {
             &[0, 1],
         ),
     ];
-    for (name, size, is_held, seconds, want) in cases {
+    for (name, size, is_blocked, seconds, want) in cases {
         paused::run(async {
-            let network = HeldNetwork::new();
+            let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
             assert!(lost(&replicas).is_empty(), "{name}");
             assert!(not_ready(&replicas).is_empty(), "{name}");
-            network.hold(is_held);
+            network.block(is_blocked);
             sleep(Duration::from_secs(seconds)).await;
             assert_eq!(lost(&replicas), want, "{name}");
             assert_eq!(cut_off(&replicas), want, "{name}");
             assert_eq!(not_ready(&replicas), want, "{name}");
-            network.hold(|_| false);
+            network.unblock_all();
             until(name, || lost(&replicas).is_empty().then_some(())).await;
             until(name, || cut_off(&replicas).is_empty().then_some(())).await;
             until(name, || not_ready(&replicas).is_empty().then_some(())).await;
@@ -64,12 +64,12 @@ fn a_replica_without_a_working_leader_notices() {
 }
 
 #[test]
-fn only_the_partitioned_replica_is_cut_off_and_within_about_a_second() {
+fn only_the_partitioned_replica_reports_being_cut_off_after_about_a_second() {
     for (size, victim) in [(3, 0), (3, 2), (5, 0), (5, 4)] {
         paused::run(async {
-            let network = HeldNetwork::new();
+            let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
-            network.hold(move |flow| flow.caller == victim || flow.callee == victim);
+            network.block(move |flow| flow.caller == victim || flow.callee == victim);
             for elapsed_ms in (10..5_000).step_by(10) {
                 sleep(Duration::from_millis(10)).await;
                 let found = cut_off(&replicas);
@@ -88,10 +88,10 @@ fn only_the_partitioned_replica_is_cut_off_and_within_about_a_second() {
 }
 
 #[test]
-fn slow_disks_cut_no_replica_off() {
+fn stalled_disks_do_not_count_as_lost_leader_contact() {
     for size in [3, 5] {
         paused::run(async {
-            let network = HeldNetwork::new();
+            let network = TestNetwork::new();
             let disks: Vec<_> = (0..size).map(|_| MemoryDisk::new()).collect();
             let stores: Vec<_> = disks.iter().map(paused::store).collect();
             let profiles = vec![Profile::Zone; size];
@@ -122,10 +122,10 @@ fn slow_disks_cut_no_replica_off() {
 fn a_failover_by_timeout_is_not_a_lost_leader() {
     for profile in Profile::ALL {
         paused::run(async {
-            let network = HeldNetwork::new();
+            let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &[profile; 3]).await;
             let followers = [replicas[1].leader_lost(), replicas[2].leader_lost()];
-            network.hold(|flow| flow.caller == 0 || flow.callee == 0);
+            network.block(|flow| flow.caller == 0 || flow.callee == 0);
             until("the old leader notices", || {
                 (lost(&replicas) == [0]).then_some(())
             })
@@ -140,7 +140,7 @@ fn a_failover_by_timeout_is_not_a_lost_leader() {
 #[test]
 fn replicas_stay_ready_under_writes_and_after_a_transfer() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
         for leader in [1, 2] {
             let (_, node) = replicas[leader].identity().unwrap();

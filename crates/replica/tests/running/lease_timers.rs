@@ -1,5 +1,6 @@
-//! Tests of when leases and sessions expire, on a paused clock. If an orphan grace period is set, a lease
-//! that was renewed through an unresponsive (silent) replica is extended by 30 s.
+//! Tests of when leases and sessions expire, on a paused clock. With an orphan grace period, a lease expires
+//! that long after its holder's connection broke, and is extended by 30 s if it was renewed through a replica
+//! that is now unresponsive (silent).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{in_30s, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
 const TTL_S: u64 = 10;
@@ -23,13 +24,13 @@ const CONNECTION: u64 = 1;
 
 /// Three replicas, of which the first leads at the start, and one etcd lease.
 struct Cluster {
-    network: Arc<HeldNetwork>,
+    network: Arc<TestNetwork>,
     replicas: Vec<Replica>,
 }
 
 impl Cluster {
     async fn start(orphan_grace: Option<Duration>) -> Self {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster_with_grace(&network, &[Profile::Zone; 3], orphan_grace).await;
         let grant = Command::Kv(KvCommand::GrantLease {
             lease: LEASE,
@@ -47,7 +48,7 @@ impl Cluster {
 
     fn cut_off(&self, index: usize) {
         self.network
-            .hold(move |flow| flow.caller == index || flow.callee == index);
+            .block(move |flow| flow.caller == index || flow.callee == index);
     }
 
     /// The leader of the highest term.
@@ -67,14 +68,14 @@ impl Cluster {
             .unwrap();
     }
 
-    /// Cuts the leader off until another is elected, as a false suspicion would.
+    /// Partitions the leader until another replica is elected.
     async fn depose(&self) {
         let leader = self.leader().await;
         self.cut_off(leader);
         while self.leader().await == leader {
             sleep(Duration::from_millis(10)).await;
         }
-        self.network.hold(|_| false);
+        self.network.unblock_all();
     }
 
     async fn has_lease(&self) -> bool {
@@ -120,10 +121,10 @@ fn only_a_lease_kept_through_a_silent_replica_is_extended() {
         ("renewed at the healthy leader", GRACE, 0, 2, 10..=10),
         ("no orphan grace period", None, 2, 2, 10..=10),
     ];
-    for (name, grace, kept_at, silent, seconds) in cases {
+    for (name, grace, renewed_at, silent, seconds) in cases {
         paused::run(async {
             let cluster = Cluster::start(grace).await;
-            assert!(cluster.renew_at(kept_at).await, "{name}");
+            assert!(cluster.renew_at(renewed_at).await, "{name}");
             cluster.cut_off(silent);
             assert_expires(name, seconds, async || cluster.has_lease().await, async || {}).await;
         });
@@ -139,13 +140,13 @@ fn a_holder_that_leaves_a_silent_replica_keeps_its_lease_and_loses_the_extension
             cluster.cut_off(silent);
             sleep(Duration::from_secs(31)).await;
             assert!(cluster.renew_at(1).await);
-            assert_expires("moved", 10..=11, async || cluster.has_lease().await, async || {}).await;
+            assert_expires("lease", 10..=11, async || cluster.has_lease().await, async || {}).await;
         });
     }
 }
 
 #[test]
-fn a_single_renewal_elsewhere_neither_ends_nor_repeats_the_extension() {
+fn one_renewal_at_a_healthy_replica_does_not_change_the_extended_expiry() {
     for silent in [0, 2] {
         paused::run(async {
             let cluster = Cluster::start(GRACE).await;
@@ -153,7 +154,7 @@ fn a_single_renewal_elsewhere_neither_ends_nor_repeats_the_extension() {
             cluster.cut_off(silent);
             sleep(TTL).await;
             assert!(cluster.renew_at(1).await);
-            assert_expires("stuck", 29..=32, async || cluster.has_lease().await, async || {}).await;
+            assert_expires("lease", 29..=32, async || cluster.has_lease().await, async || {}).await;
         });
     }
 }
@@ -176,25 +177,25 @@ fn a_lease_whose_holder_disconnected_is_not_extended() {
             .report_holder_event(broke, in_30s())
             .await
             .unwrap();
-        assert_expires("orphan", 1..=1, async || cluster.has_lease().await, async || {}).await;
+        assert_expires("lease", 1..=1, async || cluster.has_lease().await, async || {}).await;
     });
 }
 
 #[test]
-fn elections_do_not_repeat_the_extension() {
+fn a_lease_is_extended_only_once_despite_repeated_elections() {
     paused::run(async {
         let cluster = Cluster::start(GRACE).await;
         assert!(cluster.renew_at(2).await);
         cluster.cut_off(2);
         sleep(Duration::from_secs(4)).await;
         let elect = async || cluster.transfer(2).await;
-        assert_expires("silent", 40..=50, async || cluster.has_lease().await, elect).await;
+        assert_expires("lease", 40..=50, async || cluster.has_lease().await, elect).await;
     });
 }
 
 #[test]
 fn repeated_elections_do_not_keep_a_lease_alive() {
-    for (name, is_planned, seconds) in [("transfers", true, 10..=16), ("suspicions", false, 10..=24)] {
+    for (name, is_planned, seconds) in [("transfers", true, 10..=16), ("partitions", false, 10..=24)] {
         paused::run(async {
             let cluster = Cluster::start(None).await;
             let elect = async || match is_planned {
@@ -250,17 +251,17 @@ fn every_renewal_lasts_its_whole_ttl_through_repeated_elections() {
 }
 
 #[test]
-fn time_without_a_majority_is_not_carried_over() {
+fn time_without_a_majority_does_not_count_against_the_ttl() {
     paused::run(async {
         let cluster = Cluster::start(None).await;
         cluster.transfer(3).await;
         sleep(Duration::from_secs(2)).await;
         let old = cluster.leader().await;
-        cluster.network.hold(|_| true);
+        cluster.network.block(|_| true);
         sleep(Duration::from_secs(6)).await;
         cluster.cut_off(old);
         assert_ne!(cluster.leader().await, old);
-        cluster.network.hold(|_| false);
-        assert_expires("outage", 8..=9, async || cluster.has_lease().await, async || {}).await;
+        cluster.network.unblock_all();
+        assert_expires("lease", 8..=9, async || cluster.has_lease().await, async || {}).await;
     });
 }

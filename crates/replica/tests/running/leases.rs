@@ -48,7 +48,7 @@ async fn exists(replica: &Replica, key: &'static str) -> bool {
     image.kv_range(&range).unwrap().count == 1
 }
 
-async fn expired(replica: &Replica, key: &'static str) {
+async fn wait_for_expiry(replica: &Replica, key: &'static str) {
     let gone = async {
         while exists(replica, key).await {
             sleep(Duration::from_millis(5)).await;
@@ -66,7 +66,7 @@ async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
         let begun = Instant::now();
         grant(replica, lease).await;
         put(replica, "a", lease).await;
-        expired(replica, "a").await;
+        wait_for_expiry(replica, "a").await;
         assert!(begun.elapsed() >= TTL, "{:?}", begun.elapsed());
         assert_eq!(replica.renew_kv_lease(lease, in_30s()).await.unwrap(), None);
         assert_eq!(replica.kv_lease_time(lease, in_30s()).await.unwrap(), None);
@@ -74,7 +74,7 @@ async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
 }
 
 #[tokio::test]
-async fn a_new_cluster_grants_leases_even_if_a_founder_is_silent() {
+async fn a_new_cluster_grants_leases_even_if_one_member_fails_liveness_checks() {
     let mut group = Group::new(3);
     group.silence(0);
     for index in 0..3 {
@@ -84,21 +84,21 @@ async fn a_new_cluster_grants_leases_even_if_a_founder_is_silent() {
     grant(group.replica(leader), 7).await;
 }
 
-/// Renews the lease `renewals` times at `replica`. Returns false if it has expired, which must not be early.
-async fn renew_n(replica: &Replica, lease: i64, renewals: usize, since: &mut Instant) -> bool {
+/// Renews the lease `renewals` times. Returns false if it has expired, and asserts that this was not early.
+async fn renew_n(replica: &Replica, lease: i64, renewals: usize, renewed_at: &mut Instant) -> bool {
     for _ in 0..renewals {
         let begun = Instant::now();
         match replica.renew_kv_lease(lease, in_30s()).await.unwrap() {
             Some(time) => {
                 assert_eq!(time.ttl_s, TTL_S);
                 assert!(time.left <= TTL);
-                *since = begun;
+                *renewed_at = begun;
             }
             None => {
                 assert!(
-                    since.elapsed() >= TTL,
+                    renewed_at.elapsed() >= TTL,
                     "the lease ended {:?} after a renewal",
-                    since.elapsed()
+                    renewed_at.elapsed()
                 );
                 return false;
             }
@@ -116,16 +116,16 @@ async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
     let begun = Instant::now();
     grant(group.replica(others[0]), 7).await;
     put(group.replica(others[0]), "a", 7).await;
-    let mut since = begun;
+    let mut renewed_at = begun;
     // If the machine stalls for longer than the TTL, the lease may expire, and the test ends early.
     for index in [others[0], leader, others[1]] {
-        if !renew_n(group.replica(index), 7, 10, &mut since).await {
+        if !renew_n(group.replica(index), 7, 10, &mut renewed_at).await {
             return;
         }
     }
     group.crash(leader);
     for index in others {
-        if !renew_n(group.replica(index), 7, 10, &mut since).await {
+        if !renew_n(group.replica(index), 7, 10, &mut renewed_at).await {
             return;
         }
     }
@@ -133,9 +133,9 @@ async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
     group.start(leader).await;
     let ready = timeout(TIMEOUT, group.replica(leader).ready()).await;
     ready.expect("ready in time").unwrap();
-    if renew_n(group.replica(leader), 7, 10, &mut since).await {
+    if renew_n(group.replica(leader), 7, 10, &mut renewed_at).await {
         let lives = exists(group.replica(leader), "a").await;
-        assert!(lives || since.elapsed() >= TTL);
+        assert!(lives || renewed_at.elapsed() >= TTL);
     }
 }
 
@@ -148,7 +148,7 @@ async fn a_new_leader_restarts_every_lease_timer_and_expires_the_lease() {
     put(group.replica(leader), "a", 7).await;
     group.crash(leader);
     let crashed = Instant::now();
-    expired(group.replica(other), "a").await;
+    wait_for_expiry(group.replica(other), "a").await;
     // The timer started no earlier than the new leader's term.
     assert!(crashed.elapsed() >= TTL);
 }
@@ -166,7 +166,7 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
     let begun = Instant::now();
     grant(replica, 7).await;
     put(replica, "a", 7).await;
-    expired(replica, "a").await;
+    wait_for_expiry(replica, "a").await;
     assert!(begun.elapsed() >= TTL);
 }
 

@@ -1,4 +1,4 @@
-//! Large entries are removed from the log long before there are enough of them for a snapshot.
+//! Tests that the log's size in bytes triggers snapshots and purges, before the entry-count threshold does.
 
 use futures_util::future::join_all;
 use quorate_coordinator::AllocId;
@@ -8,7 +8,7 @@ use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
 use crate::harness::{Group, in_30s, put_command, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
 /// A put of 1 MiB under a lease that does not exist, so that the log grows and the state does not.
@@ -46,9 +46,9 @@ async fn the_log_is_purged_every_64_mib_and_the_last_64_mib_are_kept() {
 }
 
 #[test]
-fn a_snapshot_does_not_lower_a_purge_that_waits_for_a_follower() {
+fn a_later_snapshot_does_not_reduce_the_target_index_of_a_delayed_purge() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));
         let snapshot = SnapshotEvery {
             entries: 100_000,
@@ -57,7 +57,7 @@ fn a_snapshot_does_not_lower_a_purge_that_waits_for_a_follower() {
         let replicas = paused::cluster_on(&network, &[Profile::Zone; 3], &stores, snapshot).await;
         let leader = &replicas[0];
         // The entries in flight to this follower keep the leader from purging.
-        network.hold(|flow| flow.caller == 0 && flow.callee == 2);
+        network.block(|flow| flow.caller == 0 && flow.callee == 2);
         let small = Command::from(AllocId { count: 1 });
         join_all((0..400).map(|_| leader.propose(&small, None, in_30s()))).await;
         let (large, mut indexes) = (large_entry(), Vec::new());
@@ -69,7 +69,7 @@ fn a_snapshot_does_not_lower_a_purge_that_waits_for_a_follower() {
         })
         .await;
         assert_eq!(leader.status().purged, None);
-        network.hold(|_| false);
+        network.unblock_all();
         until("the purge of the first 64 MiB", || {
             leader.status().purged.filter(|upto| *upto == indexes[63])
         })

@@ -30,7 +30,7 @@ pub(crate) fn node(group: &Group, index: usize) -> NodeId {
     group.replica(index).identity().expect("part of the group").1
 }
 
-/// Waits until all replicas are linked, because a change needs enough reachable members.
+/// Waits until all liveness connections (links) are up, because a change needs enough reachable members.
 pub(crate) async fn linked(group: &Group) {
     let linked = async {
         for node in group.nodes.values() {
@@ -42,15 +42,14 @@ pub(crate) async fn linked(group: &Group) {
     timeout(TIMEOUT, linked).await.expect("links come up");
 }
 
-/// Waits until replica `index` is a learner.
-async fn joined(group: &Group, index: usize) -> NodeId {
+async fn await_join(group: &Group, index: usize) -> NodeId {
     until("the replica joins", || group.replica(index).identity()).await;
     node(group, index)
 }
 
 /// Retries the change at replica `at` until the learner has caught up.
-async fn promoted(group: &Group, at: usize, request: &MemberChange) -> Vec<(Member, bool)> {
-    let promoted = async {
+async fn change_with_retry(group: &Group, at: usize, request: &MemberChange) -> Vec<(Member, bool)> {
+    let retrying = async {
         loop {
             match group.replica(at).change_members_anywhere(request, in_30s()).await {
                 Ok(members) => return members,
@@ -59,7 +58,7 @@ async fn promoted(group: &Group, at: usize, request: &MemberChange) -> Vec<(Memb
             }
         }
     };
-    timeout(TIMEOUT, promoted).await.expect("learner catches up")
+    timeout(TIMEOUT, retrying).await.expect("learner catches up")
 }
 
 #[tokio::test]
@@ -68,7 +67,7 @@ async fn a_change_through_a_follower_reaches_every_replica() {
     let leader = group.leader().await;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let index = group.join().await;
-    let new = joined(&group, index).await;
+    let new = await_join(&group, index).await;
     linked(&group).await;
 
     let rejection = |request: MemberChange| {
@@ -90,11 +89,11 @@ async fn a_change_through_a_follower_reaches_every_replica() {
         MemberError::Even { voters: 4 } // An even number of voters needs `force`.
     );
 
-    let members = promoted(&group, follower, &change(&[new], &[], true)).await;
+    let members = change_with_retry(&group, follower, &change(&[new], &[], true)).await;
     assert_eq!(ids(&members, true).len(), 4);
     assert!(ids(&members, true).contains(&new) && ids(&members, false).is_empty());
     // Repeating a change that has taken effect succeeds.
-    let again = promoted(&group, other, &change(&[new], &[], true)).await;
+    let again = change_with_retry(&group, other, &change(&[new], &[], true)).await;
     assert_eq!(again, members);
     for index in 0..4 {
         group.replica(index).read_anywhere(in_30s()).await.unwrap();
@@ -128,10 +127,10 @@ async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
             .unwrap();
         assert_eq!(ids(&members, true).len(), 2);
         assert!(members.iter().all(|(member, _)| member.node != removed));
-        let rest = (leader + 1) % 3;
+        let survivor = (leader + 1) % 3;
         let write = Command::from(AllocId { count: 1 });
         let (outcome, _) = group
-            .replica(rest)
+            .replica(survivor)
             .propose_anywhere(write, in_30s())
             .await
             .unwrap();
@@ -145,12 +144,12 @@ async fn all_voters_are_replaced_in_one_request() {
         let mut group = Group::started(size).await;
         let old: Vec<NodeId> = (0..size).map(|index| node(&group, index)).collect();
         let index = group.join().await;
-        let new = joined(&group, index).await;
+        let new = await_join(&group, index).await;
         // A learner that has applied its own admission knows all members.
         group.replica(index).read_anywhere(in_30s()).await.unwrap();
         linked(&group).await;
 
-        let members = promoted(&group, index, &change(&[new], &old, false)).await;
+        let members = change_with_retry(&group, index, &change(&[new], &old, false)).await;
         assert_eq!(members.len(), 1, "{size} voters");
         assert_eq!(ids(&members, true), BTreeSet::from([new]), "{size} voters");
 
@@ -218,7 +217,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
     replica.change_members_anywhere(&removal, in_30s()).await.unwrap();
     for node in &reserved[..2] {
         let index = group.join().await;
-        assert_eq!(joined(&group, index).await, *node);
+        assert_eq!(await_join(&group, index).await, *node);
     }
     let completed = async {
         while !replica

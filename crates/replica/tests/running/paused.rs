@@ -12,7 +12,7 @@ use quorate_types::MemberName;
 use tokio::time::sleep;
 
 use crate::harness::{in_30s, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 
 /// Runs `test` on one thread, with a paused clock and seeded randomness.
 pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
@@ -22,8 +22,8 @@ pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
     runtime.block_on(test)
 }
 
-/// Starts one replica for each profile, and makes the first one the leader.
-pub(crate) async fn cluster(network: &Arc<HeldNetwork>, profiles: &[Profile]) -> Vec<Replica> {
+/// Starts one replica for each timing profile, and makes the first replica the leader.
+pub(crate) async fn cluster(network: &Arc<TestNetwork>, profiles: &[Profile]) -> Vec<Replica> {
     let stores: Vec<_> = profiles.iter().map(|_| store(&MemoryDisk::new())).collect();
     cluster_on(network, profiles, &stores, SnapshotEvery::default()).await
 }
@@ -33,7 +33,7 @@ pub(crate) fn store(disk: &MemoryDisk) -> Arc<dyn Store> {
 }
 
 pub(crate) async fn cluster_on(
-    network: &Arc<HeldNetwork>,
+    network: &Arc<TestNetwork>,
     profiles: &[Profile],
     stores: &[Arc<dyn Store>],
     snapshot: SnapshotEvery,
@@ -46,7 +46,7 @@ pub(crate) async fn cluster_on(
 }
 
 pub(crate) async fn cluster_with_grace(
-    network: &Arc<HeldNetwork>,
+    network: &Arc<TestNetwork>,
     profiles: &[Profile],
     orphan_grace: Option<Duration>,
 ) -> Vec<Replica> {
@@ -73,7 +73,7 @@ async fn elect_first(replicas: Vec<Replica>) -> Vec<Replica> {
     replicas
 }
 
-fn listed(index: usize) -> MemberConfig {
+fn member_config(index: usize) -> MemberConfig {
     let address = |port: u16| format!("127.0.0.{}:{port}", index + 1);
     MemberConfig {
         name: MemberName::new(format!("r{index}")).unwrap(),
@@ -84,7 +84,7 @@ fn listed(index: usize) -> MemberConfig {
 }
 
 pub(crate) async fn start(
-    network: &Arc<HeldNetwork>,
+    network: &Arc<TestNetwork>,
     profiles: &[Profile],
     index: usize,
     store: Arc<dyn Store>,
@@ -94,14 +94,14 @@ pub(crate) async fn start(
 }
 
 async fn start_with_grace(
-    network: &Arc<HeldNetwork>,
+    network: &Arc<TestNetwork>,
     profiles: &[Profile],
     index: usize,
     store: Arc<dyn Store>,
     snapshot: SnapshotEvery,
     orphan_grace: Option<Duration>,
 ) -> Replica {
-    let (me, network) = (listed(index), network.host(index));
+    let (me, network) = (member_config(index), network.host(index));
     let listeners = Listeners {
         liveness: network.listen(&me.liveness_address).await.unwrap(),
         peer: network.listen(&me.peer_address).await.unwrap(),
@@ -112,7 +112,7 @@ async fn start_with_grace(
         session_grace: Duration::from_secs(1),
         orphan_grace,
         version: "test".to_owned(),
-        ..ReplicaConfig::new(me.name, (0..profiles.len()).map(listed).collect())
+        ..ReplicaConfig::new(me.name, (0..profiles.len()).map(member_config).collect())
     };
     let clock = Arc::new(SystemClock);
     Replica::start(

@@ -1,4 +1,4 @@
-//! Channels are assigned to workers: initially, after a worker dies, and across a leader crash.
+//! Tests that channels are assigned to data nodes initially, after a node dies, and across a leader crash.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::harness::{Group, TIMEOUT, in_30s};
 
 const KIND: WorkKind = WorkKind::DataChannel;
 
-/// Creates a collection of two shards.
-async fn create(group: &Group, name: &str) {
+/// Creates a collection with two shards, and so two channels.
+async fn create_collection(group: &Group, name: &str) {
     let mut id = Field::new("id", DataType::Int64);
     id.primary_key = true;
     let mut vector = Field::new("vector", DataType::FloatVector);
@@ -38,7 +38,7 @@ async fn create(group: &Group, name: &str) {
     );
 }
 
-async fn join(group: &Group, name: &str) {
+async fn start_worker(group: &Group, name: &str) {
     let worker = Worker {
         kind: WorkerKind::DataNode,
         name: name.to_owned(),
@@ -65,14 +65,14 @@ fn session(image: &Image, name: &str) -> Option<Session> {
     image.session_of(WorkerKind::DataNode, name)
 }
 
-/// Acts as the worker: reports each of its assignments as held or released.
+/// Acts as the worker: confirms that it has taken on each assignment, or released it if asked to.
 async fn acknowledge(group: &Group, name: &str) {
     let leader = group.leader().await;
     let image = group.replica(leader).read(in_30s()).await.unwrap();
     let Some(session) = session(&image, name) else {
         return;
     };
-    let Some(worker_id) = session.work_as else { return };
+    let Some(worker_id) = session.work_as else { return }; // The session's worker id.
     let status = |release, generation| match release {
         true => WorkStatus::Released,
         false => WorkStatus::Held { generation },
@@ -107,18 +107,18 @@ async fn wait_for_channels(group: &Group, want: &[(&str, u64)]) {
     };
     timeout(TIMEOUT, reached)
         .await
-        .unwrap_or_else(|_| panic!("never {want:?}"));
+        .unwrap_or_else(|_| panic!("timed out waiting for the channel counts {want:?}"));
 }
 
 #[tokio::test]
 async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
     let mut group = Group::started(3).await;
-    join(&group, "d1").await;
+    start_worker(&group, "d1").await;
     for name in ["a", "b", "c"] {
-        create(&group, name).await;
+        create_collection(&group, name).await;
     }
     wait_for_channels(&group, &[("d1", 6)]).await;
-    join(&group, "d2").await;
+    start_worker(&group, "d2").await;
     wait_for_channels(&group, &[("d1", 3), ("d2", 3)]).await;
 
     let leader = group.leader().await;
@@ -138,16 +138,16 @@ async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
         begun.elapsed()
     );
 
-    create(&group, "d").await;
+    create_collection(&group, "d").await;
     wait_for_channels(&group, &[("d2", 8)]).await;
     let image = group.replica(leader).read(in_30s()).await.unwrap();
     image.audit().unwrap();
     assert_eq!(image.unassigned_work(KIND).count(), 0);
     assert_eq!(image.jobs().count(), 0);
     let collection = image.describe_collection("", "d").unwrap().id;
-    let holding = image
+    let channel = image
         .work_state(Work::DataChannel { collection, shard: 1 })
         .unwrap();
     let metrics = group.replica(leader).metrics_text();
-    assert!(holding.holder.is_some() && metrics.contains("quorate_free_works{kind=\"data_channel\"} 0"));
+    assert!(channel.holder.is_some() && metrics.contains("quorate_free_works{kind=\"data_channel\"} 0"));
 }

@@ -29,9 +29,9 @@ pub(crate) fn host(ordinal: usize) -> String {
 #[derive(Default)]
 pub(crate) struct Net {
     pub(crate) dns: BTreeMap<String, Vec<IpAddr>>,
-    /// Dials from the first address to the second hang, as if the first had a stale DNS response of its own.
+    /// Pairs of source and destination address between which new connections hang.
     pub(crate) dropped: BTreeSet<(IpAddr, IpAddr)>,
-    /// The source of all connections, as behind a NAT gateway.
+    /// If set, all connections appear to come from this address, as behind a NAT gateway.
     pub(crate) source: Option<IpAddr>,
     /// The addresses that pods have now. A dial to any other address hangs.
     live: BTreeSet<IpAddr>,
@@ -42,7 +42,7 @@ pub(crate) struct Net {
 pub(crate) struct Pods {
     net: Arc<Mutex<Net>>,
     /// If true, the replicas have a static member list instead of `peers_dns`.
-    pub(crate) is_plain_list: bool,
+    pub(crate) has_static_members: bool,
     pub(crate) ips: BTreeMap<usize, IpAddr>,
     allocated: u8,
     disks: BTreeMap<usize, MemoryDisk>,
@@ -112,7 +112,7 @@ impl Pods {
         };
         ReplicaConfig {
             joins,
-            peers_dns: (!self.is_plain_list).then(|| domain.to_owned()),
+            peers_dns: (!self.has_static_members).then(|| domain.to_owned()),
             profile: Profile::Zone,
             session_grace: Duration::from_secs(1),
             version: "test".to_owned(),
@@ -120,7 +120,7 @@ impl Pods {
         }
     }
 
-    /// Starts a process with the address and the volume of `slot`, which need not be its ordinal.
+    /// Starts a replica on the IP address and volume of pod `slot`. `config` may be that of another pod.
     pub(crate) async fn start_as(&mut self, slot: usize, config: ReplicaConfig) {
         let ip = self.schedule(slot);
         let net = Arc::clone(&self.net);

@@ -8,15 +8,14 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::harness::{database, in_30s, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
-/// The replica that wins the election.
-const NEW: usize = 1;
-/// Writes that arrive during the election, which must stay within one election timeout.
-const HELD: usize = 25;
+const NEW_LEADER: usize = 1;
+/// The number of writes sent during the election. Sending them must take less than an election timeout.
+const DELAYED_WRITES: usize = 25;
 /// The pause between writes, which is long enough to spread them over many batches.
-const GAP: Duration = Duration::from_millis(4);
+const WRITE_INTERVAL: Duration = Duration::from_millis(4);
 
 fn write(replica: &Replica, number: usize) -> JoinHandle<Index> {
     let (replica, command) = (replica.clone(), database(&format!("db{number}")));
@@ -24,14 +23,14 @@ fn write(replica: &Replica, number: usize) -> JoinHandle<Index> {
 }
 
 #[test]
-fn writes_held_during_an_election_keep_their_order() {
+fn writes_delayed_by_an_election_keep_their_order() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
-        let (old, new) = (replicas[0].clone(), &replicas[NEW]);
+        let (old, new) = (replicas[0].clone(), &replicas[NEW_LEADER]);
 
         // The candidate does not receive its votes yet.
-        network.hold(|flow| flow.caller == NEW && flow.is_response);
+        network.block(|flow| flow.caller == NEW_LEADER && flow.is_response);
         let (_, node) = new.identity().unwrap();
         tokio::spawn(async move { old.transfer_leadership(Some(node), in_30s()).await });
         let leadership = new.leadership();
@@ -41,15 +40,15 @@ fn writes_held_during_an_election_keep_their_order() {
         .await;
 
         let mut writes = Vec::new();
-        for number in 0..HELD {
+        for number in 0..DELAYED_WRITES {
             writes.push(write(new, number));
-            sleep(GAP).await;
+            sleep(WRITE_INTERVAL).await;
         }
         assert!(!writes.iter().any(JoinHandle::is_finished), "writes must wait");
 
-        // Later writes must not overtake them either.
-        network.hold(|_| false);
-        for number in HELD..HELD + 5 {
+        // Let the election finish. Later writes must not overtake the delayed writes.
+        network.unblock_all();
+        for number in DELAYED_WRITES..DELAYED_WRITES + 5 {
             writes.push(write(new, number));
             sleep(Duration::from_millis(1)).await;
         }

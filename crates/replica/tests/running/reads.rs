@@ -1,4 +1,4 @@
-//! Linearizable reads and lease renewals at every replica of three.
+//! Tests linearizable reads and lease renewals at every replica of a three-node cluster.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use quorate_types::Term;
 use tokio::time::{Instant, timeout};
 
 use crate::harness::{Group, TIMEOUT, in_30s};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
 const LEASE: i64 = 7;
@@ -56,7 +56,7 @@ async fn the_survivors_serve_whichever_replica_dies() {
 }
 
 #[tokio::test]
-async fn a_leader_without_followers_confirms_nothing() {
+async fn a_leader_without_followers_serves_no_reads_or_renewals() {
     let mut group = Group::started(3).await;
     assert_all_serve(&group).await;
     let leader = group.leader().await;
@@ -68,12 +68,12 @@ async fn a_leader_without_followers_confirms_nothing() {
     assert!(replica.read_anywhere(in_200ms()).await.is_err());
 }
 
-/// Whether a follower serves a read and a renewal when it has saved a vote for another candidate, and the
-/// rest of the replica has not noticed yet.
+/// Writes a vote for a later term directly into a follower's store, so that its Raft task still follows the
+/// old leader. Returns whether a read and a lease renewal succeed at that follower.
 fn serves_after_voting() -> [bool; 2] {
     paused::run(async {
         let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));
-        let (network, profiles) = (HeldNetwork::new(), [Profile::Zone; 3]);
+        let (network, profiles) = (TestNetwork::new(), [Profile::Zone; 3]);
         let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let (follower, store) = (&replicas[1], &stores[1]);
         follower

@@ -1,4 +1,4 @@
-//! Members that move to other hosts with their data directories.
+//! Tests moving members, with their data directories, to other hosts.
 
 use quorate_replica::{MemberChange, MemberError, Relocation};
 use quorate_types::NodeId;
@@ -29,7 +29,6 @@ async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<
     Ok(())
 }
 
-/// Checks that replica `index` becomes ready, and serves a write and a read.
 async fn assert_serves(group: &Group, index: usize, name: &str) {
     let replica = group.replica(index);
     timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
@@ -40,19 +39,19 @@ async fn assert_serves(group: &Group, index: usize, name: &str) {
 }
 
 #[tokio::test]
-async fn a_follower_moves_under_one_leader_whether_it_is_started_first_or_last() {
+async fn a_follower_can_restart_at_its_new_address_before_or_after_the_member_update() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let (first, last) = ((leader + 1) % 3, (leader + 2) % 3);
     let ids = (node(&group, first), node(&group, last));
 
-    group.list_elsewhere(first);
+    group.assign_new_host(first);
     group.crash(first);
     group.start(first).await;
     update(&group, last, ids.0, first).await.unwrap();
     assert_serves(&group, first, "first").await;
 
-    group.list_elsewhere(last);
+    group.assign_new_host(last);
     update(&group, first, ids.1, last).await.unwrap();
     group.crash(last);
     group.start(last).await;
@@ -70,13 +69,13 @@ async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_t
     linked(&group).await;
     let old = group.leader().await;
     let (contact, second) = ((old + 1) % 3, (old + 2) % 3);
-    group.list_elsewhere(old);
+    group.assign_new_host(old);
     update(&group, contact, node(&group, old), old).await.unwrap();
     assert_ne!(group.leader().await, old);
 
-    // The old leader still runs at its old address, with its links up. It must not count as reachable.
+    // The old leader still runs at its old address, and is connected. It must not count as reachable.
     let original = group.listed[second].clone();
-    group.list_elsewhere(second);
+    group.assign_new_host(second);
     let rejected = update(&group, contact, node(&group, second), second).await;
     assert!(
         matches!(rejected, Err(MemberError::QuorumAtRisk { reachable: 1, .. })),
@@ -90,10 +89,10 @@ async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_t
 }
 
 #[tokio::test]
-async fn the_only_member_is_started_at_its_new_address_first() {
+async fn a_single_member_must_restart_at_its_new_address_before_the_member_update() {
     let mut group = Group::started(1).await;
     let id = node(&group, 0);
-    group.list_elsewhere(0);
+    group.assign_new_host(0);
     let rejected = update(&group, 0, id, 0).await;
     assert!(
         matches!(rejected, Err(MemberError::QuorumAtRisk { .. })),

@@ -9,17 +9,17 @@ use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{database, in_30s, until};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::log_size::large_entry;
 use crate::paused;
 
-/// A slow sync: over ten election timeouts, and long enough that a leader looks for a faster follower.
-const SYNC: Duration = Duration::from_secs(3);
-/// Less than any slow sync in these tests.
-const AT_ONCE: Duration = Duration::from_millis(50);
+/// Over ten election timeouts, and long enough that a leader considers a transfer to a faster follower.
+const SLOW_SYNC: Duration = Duration::from_secs(3);
+/// An operation that finishes within this time cannot have waited for a slow sync.
+const FAST: Duration = Duration::from_millis(50);
 
 struct Cluster {
-    network: Arc<HeldNetwork>,
+    network: Arc<TestNetwork>,
     disks: Vec<MemoryDisk>,
     replicas: Vec<Replica>,
 }
@@ -27,7 +27,7 @@ struct Cluster {
 impl Cluster {
     /// Starts a cluster in which the first replica leads.
     async fn start(size: usize) -> Self {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let disks: Vec<_> = (0..size).map(|_| MemoryDisk::new()).collect();
         let stores: Vec<_> = disks.iter().map(paused::store).collect();
         let profiles = vec![Profile::Zone; size];
@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     fn slow_down_all(&self) {
-        self.disks.iter().for_each(|disk| disk.slow_down(SYNC));
+        self.disks.iter().for_each(|disk| disk.slow_down(SLOW_SYNC));
     }
 
     /// The highest term on any disk.
@@ -49,10 +49,9 @@ impl Cluster {
         votes.map(|vote| vote.term.0).max().unwrap()
     }
 
-    /// Writes at this replica, and returns how long that took.
     async fn write(&self, index: usize, name: &str) -> Duration {
         let began = Instant::now();
-        let written = self.replicas[index].propose_anywhere(database(name), began + SYNC * 20);
+        let written = self.replicas[index].propose_anywhere(database(name), began + SLOW_SYNC * 20);
         written.await.unwrap().0.unwrap();
         began.elapsed()
     }
@@ -63,18 +62,18 @@ fn the_leader_stays_and_reads_are_fast_while_all_disks_are_slow() {
     paused::run(async {
         let cluster = Cluster::start(3).await;
         let term = cluster.term();
-        // The leader's disk is hit first, so the followers seem faster for one write.
-        cluster.disks[0].slow_down(SYNC);
+        // The leader's disk slows down first, so the followers seem faster for one write.
+        cluster.disks[0].slow_down(SLOW_SYNC);
         cluster.write(0, "first").await;
         cluster.slow_down_all();
         for (index, replica) in cluster.replicas.iter().enumerate() {
             let read = async {
-                sleep(SYNC / 2).await;
-                replica.read_anywhere(Instant::now() + AT_ONCE).await.unwrap();
+                sleep(SLOW_SYNC / 2).await;
+                replica.read_anywhere(Instant::now() + FAST).await.unwrap();
             };
             let name = format!("at{index}");
             let (took, ()) = tokio::join!(cluster.write(index, &name), read);
-            assert!(took >= SYNC, "acknowledged before a sync, after {took:?}");
+            assert!(took >= SLOW_SYNC, "acknowledged before a sync, after {took:?}");
         }
         assert_eq!(cluster.term(), term);
     });
@@ -86,13 +85,14 @@ fn the_leader_stays_when_the_queues_of_all_disks_are_full() {
         let cluster = Cluster::start(3).await;
         let (term, leader, entry) = (cluster.term(), &cluster.replicas[0], large_entry());
         cluster.disks.iter().for_each(|disk| disk.stall(true));
-        // A proposal that has timed out makes way for another, and stays in the disk's queue.
+        // Overfill the disk queues: a timed-out proposal frees its admission permit, but its write stays
+        // queued.
         for _ in 0..2 {
-            let deadline = Instant::now() + AT_ONCE;
+            let deadline = Instant::now() + FAST;
             join_all((0..40).map(|_| leader.propose(&entry, None, deadline))).await;
         }
-        sleep(SYNC * 2).await;
-        leader.read(Instant::now() + AT_ONCE).await.unwrap();
+        sleep(SLOW_SYNC * 2).await;
+        leader.read(Instant::now() + FAST).await.unwrap();
         cluster.disks.iter().for_each(|disk| disk.stall(false));
         cluster.write(0, "after").await;
         assert_eq!(cluster.term(), term);
@@ -108,7 +108,7 @@ fn a_failed_leader_is_replaced_while_all_disks_are_slow() {
             cluster.slow_down_all();
             cluster.write(0, "before").await;
             match is_silent {
-                true => cluster.network.hold(|flow| flow.caller == 0 || flow.callee == 0),
+                true => cluster.network.block(|flow| flow.caller == 0 || flow.callee == 0),
                 false => cluster.replicas[0].stop().await,
             }
             cluster.write(1, "after").await;
@@ -139,12 +139,12 @@ fn leadership_is_transferred_while_all_disks_are_slow() {
 fn a_cluster_forms_and_restarts_on_slow_disks_of_different_speeds() {
     paused::run(async {
         let mut cluster = Cluster {
-            network: HeldNetwork::new(),
+            network: TestNetwork::new(),
             disks: (0..3).map(|_| MemoryDisk::new()).collect(),
             replicas: Vec::new(),
         };
         for (name, term_max) in [("formed", 2), ("restarted", 4)] {
-            for (index, sync) in [SYNC, SYNC / 3, SYNC / 2].into_iter().enumerate() {
+            for (index, sync) in [SLOW_SYNC, SLOW_SYNC / 3, SLOW_SYNC / 2].into_iter().enumerate() {
                 cluster.disks[index].slow_down(sync);
                 let (store, snapshot) = (paused::store(&cluster.disks[index]), SnapshotEvery::default());
                 let replica = paused::start(&cluster.network, &[Profile::Zone; 3], index, store, snapshot);
@@ -168,7 +168,7 @@ fn writes_do_not_wait_for_the_leaders_slow_disk() {
         cluster.disks[0].slow_down(Duration::from_millis(300));
         for round in 0..10 {
             let took = cluster.write(round % 3, &format!("d{round}")).await;
-            assert!(took < AT_ONCE, "{took:?}");
+            assert!(took < FAST, "{took:?}");
             sleep(Duration::from_millis(250)).await;
         }
         assert_eq!(cluster.term(), term);

@@ -1,4 +1,4 @@
-//! Replaced pods are reached while DNS still returns their old addresses, or none.
+//! Tests that peers reach a replaced pod while DNS still returns its old address, or no address.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ const READY_WITHIN: Duration = Duration::from_secs(4);
 
 #[test]
 fn all_pods_are_replaced_while_their_names_stay_stale() {
-    for is_negative in [false, true] {
+    for is_name_removed in [false, true] {
         run(async {
             let mut pods = Pods::default();
             pods.form(3).await;
             for ordinal in [2, 1, 0] {
                 pods.replica(ordinal).prepare_stop().await;
                 pods.delete(ordinal).await;
-                if is_negative {
+                if is_name_removed {
                     pods.net().dns.remove(&host(ordinal));
                 }
                 // In the last round, the two other pods have never been able to resolve each other.
@@ -29,7 +29,7 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
                 }
                 pods.start(ordinal).await;
                 if ordinal == 0 {
-                    // No peer's name works any more.
+                    // All pod names are stale now, so only the Service's DNS record can lead to the peers.
                     pods.refresh_service();
                 }
                 let took = pods.ready(&[ordinal]).await;
@@ -56,7 +56,7 @@ fn a_pod_that_lost_its_volume_rejoins_while_its_name_is_stale() {
 }
 
 #[test]
-fn a_source_address_that_is_not_the_peers_is_never_used() {
+fn a_connections_source_ip_is_not_used_if_another_member_responds_there() {
     run(async {
         let mut pods = Pods::default();
         pods.form(3).await;

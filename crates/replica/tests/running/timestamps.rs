@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
-/// Allocates timestamps at one replica.
 async fn take(replica: &Replica, counts: &[u32]) -> Result<Vec<Timestamp>, Unavailable> {
     let taken = replica.take_timestamps(counts, in_30s()).await?;
     Ok(taken.expect("the clock is right"))
@@ -33,7 +32,7 @@ async fn requests_are_served_in_order_from_reserved_time() {
     assert!(firsts[3] < Timestamp::first_of(bound_ms));
     assert_eq!(take(replica, &[]).await.unwrap(), []);
 
-    // As time passes, more of it is reserved.
+    // The leader extends its reserved range of time as the clock advances.
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(1_500) {
         take(replica, &[1]).await.unwrap();
@@ -42,7 +41,7 @@ async fn requests_are_served_in_order_from_reserved_time() {
 }
 
 #[tokio::test]
-async fn a_follower_issues_none_and_names_the_leader() {
+async fn a_follower_redirects_timestamp_requests_to_the_leader() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     take(group.replica(leader), &[1]).await.unwrap();
@@ -140,7 +139,7 @@ async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
     let jumped_ms = soon_after.physical_ms() - before.physical_ms();
     assert!(
         jumped_ms < YEAR_MS / 2,
-        "a jump is not followed at once: {jumped_ms} ms"
+        "timestamps must not jump with the clock, but advanced {jumped_ms} ms"
     );
 
     group.ahead_ms.store(2 * YEAR_MS, Ordering::Relaxed);

@@ -8,15 +8,15 @@ use quorate_replica::{ChangeReason, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{database, in_30s};
-use crate::held_network::HeldNetwork;
+use crate::held_network::TestNetwork;
 use crate::paused;
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-fn isolate(network: &HeldNetwork, host: usize) {
-    network.hold(move |flow| flow.caller == host || flow.callee == host);
+fn isolate(network: &TestNetwork, host: usize) {
+    network.block(move |flow| flow.caller == host || flow.callee == host);
 }
 
 fn term(replicas: &[Replica]) -> u64 {
@@ -33,7 +33,6 @@ fn leader(replicas: &[Replica]) -> usize {
         .unwrap()
 }
 
-/// Forwards a write through `replica`, and returns how long it took.
 async fn write(replica: &Replica, name: &str) -> Duration {
     let began = Instant::now();
     let decided = replica.propose_anywhere(database(name), in_30s()).await;
@@ -41,10 +40,9 @@ async fn write(replica: &Replica, name: &str) -> Duration {
     began.elapsed()
 }
 
-/// Holds the leader's traffic for `length`, and returns the time of a write that a follower forwards
-/// meanwhile.
+/// Blocks the leader's traffic for `length`. Returns the latency of a write sent to a follower meanwhile.
 async fn pause_leader(
-    network: &Arc<HeldNetwork>,
+    network: &Arc<TestNetwork>,
     replicas: &[Replica],
     length: Duration,
     name: &str,
@@ -53,7 +51,7 @@ async fn pause_leader(
     isolate(network, leader);
     let resume = async {
         sleep(length).await;
-        network.hold(|_| false);
+        network.unblock_all();
     };
     let (took, ()) = tokio::join!(write(&replicas[(leader + 1) % replicas.len()], name), resume);
     sleep(ms(1_000)).await;
@@ -64,7 +62,7 @@ async fn pause_leader(
 fn a_silent_leader_is_replaced_long_before_the_election_timeout() {
     for size in [3, 5] {
         paused::run(async {
-            let network = HeldNetwork::new();
+            let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
             let before = term(&replicas);
             let took = pause_leader(&network, &replicas, ms(2_000), "a").await;
@@ -79,12 +77,12 @@ fn a_silent_leader_is_replaced_long_before_the_election_timeout() {
 #[test]
 fn a_minority_that_suspects_the_leader_does_not_depose_it() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 5]).await;
         let before = term(&replicas);
-        network.hold(|flow| matches!((flow.caller, flow.callee), (0, 1 | 2) | (1 | 2, 0)));
+        network.block(|flow| matches!((flow.caller, flow.callee), (0, 1 | 2) | (1 | 2, 0)));
         sleep(ms(3_000)).await;
-        network.hold(|_| false);
+        network.unblock_all();
         write(&replicas[1], "a").await;
         assert_eq!((leader(&replicas), term(&replicas)), (0, before));
     });
@@ -95,7 +93,7 @@ fn a_leader_that_returns_during_the_election_causes_no_long_outage() {
     let mut elections = 0;
     for length in (76..130).step_by(3) {
         elections += paused::run(async {
-            let network = HeldNetwork::new();
+            let network = TestNetwork::new();
             let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
             let before = term(&replicas);
             let first = pause_leader(&network, &replicas, ms(length), "a");
@@ -113,14 +111,14 @@ fn a_leader_that_returns_during_the_election_causes_no_long_outage() {
     }
     assert!(
         (1..18).contains(&elections),
-        "the pauses must lie on both sides of the threshold"
+        "some of the 18 pause lengths, but not all, must cause an election"
     );
 }
 
 #[test]
-fn repeated_short_pauses_cause_one_election() {
+fn only_one_of_repeated_short_leader_pauses_causes_an_election() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
         let before = term(&replicas);
         for round in 0..8 {
@@ -133,14 +131,14 @@ fn repeated_short_pauses_cause_one_election() {
 #[test]
 fn retries_of_a_leader_that_gets_no_responses_do_not_prevent_an_election() {
     paused::run(async {
-        let network = HeldNetwork::new();
+        let network = TestNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
         // Each new connection delivers its first request, and then breaks.
-        network.break_held_after(ms(10));
-        network.hold(|flow| flow.caller == 0 && flow.is_response);
-        let lost = Instant::now() + ms(100);
+        network.break_blocked_after(ms(10));
+        network.block(|flow| flow.caller == 0 && flow.is_response);
+        let deadline = Instant::now() + ms(100);
         replicas[0]
-            .propose(&database("lost"), None, lost)
+            .propose(&database("lost"), None, deadline)
             .await
             .unwrap_err();
         sleep(ms(2_000)).await;

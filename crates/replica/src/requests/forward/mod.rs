@@ -1,7 +1,7 @@
 //! Serves writes and reads at any replica, for clients that do not follow redirects.
 //!
-//! The replica acts as a client of the state machine and gives each write a request id ([`request_ids`]). It
-//! can therefore resend a write after a leader change or a lost connection without executing it twice
+//! The replica registers as a client (a Raft client session) and gives each write a request id. It can
+//! therefore resend a write after a leader change or a lost connection without executing it twice
 //! ([`retry`]). It responds after it has applied the write itself, so that even a stale read here sees it.
 //!
 //! While there is no leader, requests wait until their deadline. Concurrent writes may be executed in any
@@ -48,10 +48,9 @@ const REQUEST_IDS_MAX: u32 = 4;
 const LARGEST_REQUEST_ID: RequestId = RequestId {
     client: ClientId(u128::MAX),
     sequence: u64::MAX,
-    floor: u64::MAX,
+    floor: u64::MAX, // The lowest sequence number that the client may still resend.
 };
 
-/// Serves writes and reads on any replica, forwarding them to the leader if necessary. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     applied_state: AppliedState,
@@ -69,7 +68,6 @@ pub(crate) struct Forwarder {
     reads: ForwardedReads,
 }
 
-/// The dependencies of a [`Forwarder`].
 pub(crate) struct Parts {
     pub(crate) me: NodeId,
     pub(crate) applied_state: AppliedState,
@@ -145,7 +143,7 @@ impl Forwarder {
         (forwarder, tasks)
     }
 
-    /// See [`crate::Replica::propose_anywhere_bounded`].
+    /// Commits `command` through the current leader, and returns its outcome and log index.
     pub(crate) async fn propose(
         &self,
         command: &Command,
@@ -191,7 +189,7 @@ impl Forwarder {
         Err(Unavailable::TimedOut)
     }
 
-    /// See [`crate::Replica::read_anywhere`].
+    /// A linearizable read: returns a read-only view of the state after a ReadIndex round.
     pub(crate) async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
         let is_leader = self.leadership.borrow().is_me;
         if is_leader {

@@ -9,8 +9,8 @@ use super::retry::Next;
 use crate::base::unavailable::Unavailable;
 
 impl Forwarder {
-    /// See [`crate::Replica::propose_proxied`]. The outcome is [`Rejection::ClientUnknown`] if the id can no
-    /// longer be used.
+    /// Commits `command` under `request`, and registers the id's client if the state machine does not know
+    /// it. The outcome is [`Rejection::ClientUnknown`] if the client was evicted.
     pub(crate) async fn propose_proxied(
         &self,
         command: &Command,

@@ -1,8 +1,7 @@
 //! Assigns request ids to the writes that this replica forwards.
 //!
-//! An id is released when it is dropped: the caller then has the result or has given up. One client of the
-//! state machine can have only so many writes in flight, so a further client is registered when the others
-//! are full.
+//! A request id is a client id (a Raft client session) and a sequence number. Each client may have only a
+//! limited number of writes in flight, so a further client is registered when all others are at that limit.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,7 +17,6 @@ pub struct RequestIds {
     registered: Mutex<Vec<Arc<Registered>>>,
 }
 
-/// A client that is registered in the state machine, and its sequence numbers.
 #[derive(Debug)]
 struct Registered {
     client: ClientId,

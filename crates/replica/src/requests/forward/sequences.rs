@@ -58,9 +58,9 @@ mod tests {
         type Steps = &'static [(u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("none taken", 0, &[(1, 1)]),
-            ("in order", 3, &[(1, 2), (2, 3), (3, 4)]),
-            ("the oldest last", 3, &[(3, 1), (2, 1), (1, 4)]),
-            ("out of order", 3, &[(2, 1), (1, 3), (3, 4)]),
+            ("closed in order", 3, &[(1, 2), (2, 3), (3, 4)]),
+            ("oldest closed last", 3, &[(3, 1), (2, 1), (1, 4)]),
+            ("closed out of order", 3, &[(2, 1), (1, 3), (3, 4)]),
             ("closed twice", 2, &[(1, 2), (1, 2), (2, 3)]),
             ("an unissued number", 1, &[(9, 1), (1, 2)]),
         ];

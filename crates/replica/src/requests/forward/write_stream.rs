@@ -32,7 +32,6 @@ const MESSAGE_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// the queue does fill, the writes are reported as lost.
 const UNSENT_MAX: usize = 2 * PROPOSALS_PER_MESSAGE_MAX;
 
-/// A write, and the channel for its result.
 pub(super) struct Queued {
     pub(super) entry: Bytes,
     pub(super) deadline: Instant,
@@ -41,7 +40,6 @@ pub(super) struct Queued {
 
 impl Queued {
     pub(super) fn respond(self, attempt: Attempt) {
-        // The caller may have given up.
         let _ = self.sender.send(attempt);
     }
 }

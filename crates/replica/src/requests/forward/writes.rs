@@ -21,7 +21,6 @@ use crate::requests::batcher::{BatchQueue, Batches, WRITE_BATCHES_IN_FLIGHT_MAX,
 use crate::requests::messages::PROPOSALS_PER_MESSAGE_MAX;
 use crate::requests::routing::connection_to;
 
-/// Sends writes to the leader; cheap to clone.
 #[derive(Clone)]
 pub(super) struct ForwardedWrites {
     queue: BatchQueue<Queued>,
@@ -120,7 +119,7 @@ impl ForwardedWritesTask {
         }
     }
 
-    /// The connections to the leader, if another replica leads.
+    /// The leader's id and the connection to it. Fails unless another replica leads.
     fn leader(&self) -> Result<(NodeId, Arc<Peer>), Unavailable> {
         let leadership = self.leadership.borrow();
         let found = leadership.leader.as_ref().filter(|leader| leader.node != self.me);

@@ -16,11 +16,10 @@ use crate::consensus::{Consensus, Unconfirmed};
 use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
 
 /// While there is no leader, waiting reads are retried at least this often.
-const HOLD_RECHECK: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 type Waiter = oneshot::Sender<Result<ConfirmedIndex, Unavailable>>;
 
-/// The result of a read barrier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConfirmedIndex {
     /// The term in which this replica led.
@@ -29,7 +28,6 @@ pub(crate) struct ConfirmedIndex {
     pub(crate) index: Index,
 }
 
-/// The handle for requesting read barriers. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadBarrier {
     waiting: BatchQueue<Waiter>,
@@ -76,7 +74,6 @@ impl ReadBarrier {
     }
 }
 
-/// The task that runs the heartbeat rounds.
 pub(crate) struct ReadBarrierTask {
     consensus: Consensus,
     leadership: watch::Receiver<Leadership>,
@@ -95,7 +92,6 @@ impl ReadBarrierTask {
                 () = stop.cancelled() => Err(Unavailable::Stopped),
             };
             for waiter in round {
-                // The reader may have given up.
                 let _ = waiter.send(outcome.clone());
             }
         }
@@ -121,7 +117,7 @@ impl ReadBarrierTask {
             if round.is_empty() {
                 return Err(Unavailable::TimedOut);
             }
-            let _ = timeout(HOLD_RECHECK, self.leadership.changed()).await;
+            let _ = timeout(RETRY_INTERVAL, self.leadership.changed()).await;
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The follower's half of two-node ReadIndex, in which the leader and one follower form the majority. The
-//! leader's response is valid only while the follower's vote is unchanged.
+//! The follower's part of an optimized ReadIndex, used when the leader and one follower form a majority. The
+//! leader skips the heartbeat round, and the follower accepts the response only if it still votes for that
+//! leader.
 
 use quorate_types::{Index, NodeId, Term};
 use tonic::Status;
@@ -23,7 +24,7 @@ impl<T> Conditional<T> {
     /// Returns the value if it is valid. `voted_for` must be read after the response has arrived.
     pub(crate) fn check(self, voted_for: Option<LeaderTerm>) -> Option<T> {
         let follows = |leader_term: LeaderTerm| {
-            quorate_types::sabotage!(VoteNotLookedAt => return true;);
+            quorate_types::sabotage!(VoteNotLookedAt => return true;); // A bug that only tests can enable.
             voted_for == Some(leader_term)
         };
         self.if_follows.is_none_or(follows).then_some(self.value)

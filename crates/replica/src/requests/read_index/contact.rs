@@ -32,11 +32,11 @@ use crate::requests::messages;
 /// The shortest time before the leader counts as lost. etcd also ends streams after 3 s without a leader.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// A failover by timeout takes about two election timeouts, and must not count as a lost leader.
-const ELECTION_TIMEOUTS: u32 = 4;
-/// The shortest silence after which a replica counts as cut off.
+const LOST_AFTER_ELECTION_TIMEOUTS: u32 = 4;
+/// A replica counts as cut off after at least this long without a heartbeat from the leader.
 const CUT_OFF_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// The result of the checks. Cheap to clone.
+/// Reports whether this replica is in contact with a working leader. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LeaderContact {
     /// How long a successful check is valid.
@@ -51,7 +51,7 @@ pub(crate) struct LeaderContact {
 impl LeaderContact {
     pub(crate) fn new(timing: Timing) -> Self {
         Self {
-            timeout: TIMEOUT_MIN.max(timing.election_max * ELECTION_TIMEOUTS),
+            timeout: TIMEOUT_MIN.max(timing.election_max * LOST_AFTER_ELECTION_TIMEOUTS),
             timing,
             lost: watch::Sender::new(false),
             state: watch::Sender::new(Contact::Good),
@@ -81,7 +81,7 @@ impl LeaderContact {
         let _ = self.checks.subscribe().changed().await;
     }
 
-    fn confirmed(&self, index: Index) {
+    fn record_success(&self, index: Index) {
         self.checks.send_modify(|checks| {
             checks.retain(|(at, _)| at.elapsed() < self.timeout);
             checks.push_back((Instant::now(), index));
@@ -107,9 +107,9 @@ impl LeaderContact {
                 () = sleep(step) => silence += step,
             }
             let now = leadership.borrow_and_update().clone();
-            let is_heard = observed.leader_contact().is_some_and(|ago| ago < step * 2);
+            let hears_leader = observed.leader_contact().is_some_and(|ago| ago < step * 2);
             let has_new_leader = now.leader.is_some() && now.leader != before.leader;
-            if now.is_me || is_heard || has_new_leader {
+            if now.is_me || hears_leader || has_new_leader {
                 silence = Duration::ZERO;
             } else if before.is_me && now.term == before.term {
                 // No other replica has deposed this leader, so it stepped down after waiting for a majority.
@@ -163,11 +163,10 @@ impl ContactTask {
                     success.await
                 }
             };
-            contact.confirmed(index);
+            contact.record_success(index);
         }
     }
 
-    /// Checks until a check succeeds, and returns its read index.
     async fn next_success(&mut self) -> Index {
         loop {
             tokio::select! {
@@ -180,12 +179,12 @@ impl ContactTask {
                 return Index::default();
             }
             // In a one-way partition the leader responds to requests but cannot send entries.
-            let is_heard = self
+            let hears_leader = self
                 .observed
                 .leader_contact()
                 .is_some_and(|ago| ago < self.contact.timeout);
             if let Some(leader) = leadership.leader
-                && is_heard
+                && hears_leader
                 && !leadership.is_me
                 && let Some(index) = self.read_index(leader.node).await
             {

@@ -30,7 +30,7 @@ use crate::state::applied::AppliedState;
 /// A request to the leader is retried after this time, unless its readers have given up.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// While there is no leader, waiting reads are retried at least this often.
-const HOLD_RECHECK: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// The limit on rounds (batches of reads) that wait for their index to be applied. Further rounds wait.
 const ROUNDS_MAX: usize = 256;
 
@@ -121,7 +121,7 @@ impl ForwardedReadsTask {
             if round.is_empty() {
                 return None;
             }
-            let _ = timeout(HOLD_RECHECK, self.leadership.changed()).await;
+            let _ = timeout(RETRY_INTERVAL, self.leadership.changed()).await;
         }
     }
 
@@ -160,11 +160,9 @@ impl ForwardedReadsTask {
     }
 }
 
-/// Releases the reads of `round` once `index` is applied locally.
 async fn respond_when_applied(applied_state: AppliedState, index: Index, round: Vec<Waiter>) {
     applied_state.reached(index).await;
     for waiter in round {
-        // The reader may have given up.
         let _ = waiter.send(index);
     }
 }

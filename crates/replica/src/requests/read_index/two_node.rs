@@ -58,7 +58,7 @@ impl TwoNodeReadIndex {
         })
     }
 
-    /// The last committed entry, if it is from this replica's current leader term and the two are a majority.
+    /// The last committed entry, if it is of this leader's term and the leader and `follower` are a majority.
     async fn fetch_commit(&self, follower: NodeId) -> Option<Position> {
         let committed = self.consensus.committed_with(follower).await?;
         let mut cached_commit = self.cached_commit();

@@ -21,7 +21,6 @@ use crate::requests::proposer::Proposer;
 use crate::state::applied::AppliedState;
 use rule::Rule;
 
-/// How long the leader waits for one compaction.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The key history that is compacted. Tests replace it with a fake.
@@ -171,7 +170,7 @@ mod tests {
             let (history, stop) = (Arc::clone(fake), stop.clone());
             tokio::spawn(run(setting, history, stop))
         });
-        // Stop between two samples, which are two seconds apart.
+        // Samples are two seconds apart, so an odd number of seconds ends between two of them.
         sleep(Duration::from_secs(61)).await;
         assert_eq!(leader.requests(), [(20, 1), (40, 19), (60, 39)]);
         assert_eq!(follower.requests(), [], "a follower must not compact");
@@ -184,7 +183,7 @@ mod tests {
         assert_eq!(leader.requests(), []);
         assert_eq!(follower.requests(), [(62, 41)]);
 
-        // A failed compaction is retried at the next sample, with the then oldest revision.
+        // A failed compaction is retried at the next sample, with a newer target revision.
         follower.fails.store(true, Ordering::Relaxed);
         sleep(Duration::from_secs(4)).await;
         follower.fails.store(false, Ordering::Relaxed);

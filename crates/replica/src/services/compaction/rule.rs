@@ -11,16 +11,14 @@ use quorate_types::Revision;
 
 use crate::base::config::AutoCompaction;
 
-/// The sampling interval for retention by revisions.
-const REVISIONS_EVERY: Duration = Duration::from_secs(5 * 60);
+const REVISION_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Compaction runs at least this often, however long the retention is.
 const PERIOD_MAX: Duration = Duration::from_secs(3_600);
 const SAMPLES_PER_PERIOD: u32 = 10;
-/// Bounds on the retention, which keep the samples apart in time and below a megabyte in total.
+/// The minimum keeps the sampling interval above zero, and the maximum keeps the samples below a megabyte.
 const RETENTION_MIN: Duration = Duration::from_secs(1);
 const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
-/// The retention setting and the sampled revisions.
 #[derive(Debug)]
 pub(super) struct Rule {
     interval: Duration,
@@ -39,7 +37,7 @@ enum Retention {
         /// The number of samples since the last compaction, or since the start.
         ticks: usize,
         /// The value of `ticks` at which the next compaction is due.
-        wait: usize,
+        due_at: usize,
     },
 }
 
@@ -47,7 +45,7 @@ impl Rule {
     /// Creates the rule, with `revision` as its first sample.
     pub(super) fn new(setting: AutoCompaction, revision: Revision) -> Self {
         let (interval, kept) = match setting {
-            AutoCompaction::Revisions { keep } => (REVISIONS_EVERY, Retention::Revisions(keep)),
+            AutoCompaction::Revisions { keep } => (REVISION_CHECK_INTERVAL, Retention::Revisions(keep)),
             AutoCompaction::Periodic { retention } => {
                 let retention = retention.clamp(RETENTION_MIN, RETENTION_MAX);
                 let interval = retention.min(PERIOD_MAX) / SAMPLES_PER_PERIOD;
@@ -57,7 +55,7 @@ impl Rule {
                     samples: [revision].into(),
                     samples_max: ticks.saturating_add(1),
                     ticks: 0,
-                    wait: ticks,
+                    due_at: ticks,
                 };
                 (interval, kept)
             }
@@ -79,11 +77,11 @@ impl Rule {
                 samples,
                 samples_max,
                 ticks,
-                wait,
+                due_at,
             } => {
                 *ticks = ticks.saturating_add(1);
                 let oldest = samples.front().copied().unwrap_or_default();
-                let is_due = *ticks >= *wait;
+                let is_due = *ticks >= *due_at;
                 samples.push_back(revision);
                 if samples.len() > *samples_max {
                     samples.pop_front();
@@ -97,12 +95,11 @@ impl Rule {
         (is_leader && target > Revision(0) && target != self.last).then_some(target)
     }
 
-    /// Records a successful compaction.
     pub(super) fn compacted(&mut self, revision: Revision) {
         self.last = revision;
-        if let Retention::Time { ticks, wait, .. } = &mut self.kept {
+        if let Retention::Time { ticks, due_at, .. } = &mut self.kept {
             *ticks = 0;
-            *wait = SAMPLES_PER_PERIOD as usize;
+            *due_at = SAMPLES_PER_PERIOD as usize;
         }
     }
 }
@@ -142,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_follows_the_retention() {
+    fn the_sampling_interval_depends_on_the_retention() {
         let cases = [
             (AutoCompaction::Revisions { keep: 1_000 }, seconds(300)),
             (periodic(seconds(3_600)), seconds(360)),
@@ -177,7 +174,7 @@ mod tests {
                 &[],
                 &[(1, 50), (4, 51)],
             ),
-            ("a failure", 100, &[1, 150, 150, 150], &[1], &[(1, 50), (2, 50)]),
+            ("retried", 100, &[1, 150, 150, 150], &[1], &[(1, 50), (2, 50)]),
             ("keep only the current revision", 0, &[1, 7, 7], &[], &[(1, 7)]),
         ];
         for (case, kept, revisions, fails, want) in cases {
@@ -204,7 +201,7 @@ mod tests {
             compactions(day, steady(265), always, &[]),
             [(240, 1), (250, 901), (260, 1_901)]
         );
-        // A failed compaction is retried at the next sample, with the then oldest revision.
+        // A failed compaction is retried at the next sample, up to the oldest sample at that time.
         assert_eq!(
             compactions(hour, steady(24), always, &[10, 11]),
             [(10, 1), (11, 1), (12, 101), (22, 1_101)]

@@ -29,7 +29,7 @@ use crate::requests::routing::{connection_to, deadline_error, deposed};
 /// A request to the leader is retried after this time, unless its callers have given up.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a retry, while there is no leader or a lease is expiring.
-const RECHECK: Duration = Duration::from_millis(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 const OVERLOADED: &str = "too many pending lease requests";
 
@@ -39,7 +39,6 @@ struct Queued {
     sender: oneshot::Sender<Option<KvLeaseTime>>,
 }
 
-/// Accepts lease requests on any replica. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ForwardedLeases {
     waiting: BatchQueue<Queued>,
@@ -51,7 +50,7 @@ pub(crate) struct ForwardedLeasesTask {
     pub(crate) me: NodeId,
     pub(crate) service: KvLeaseService,
     pub(crate) peers: Arc<Peers>,
-    /// Used to read this replica's saved vote.
+    /// Holds this replica's vote. Some responses are valid only while that vote is for the responding leader.
     store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -116,7 +115,6 @@ impl ForwardedLeasesTask {
                     () = stop.cancelled() => return,
                 };
             } else {
-                // Requests that arrived meanwhile join the retry.
                 self.waiting.add_to(&mut batch);
             }
             batch.retain(|waiting| !waiting.sender.is_closed());
@@ -127,7 +125,7 @@ impl ForwardedLeasesTask {
         }
     }
 
-    /// Makes one call, and leaves in `batch` the requests that still need to be sent.
+    /// Sends one batch to the leader. Requests that are unsent or must be retried remain in `batch`.
     async fn send_batch(&mut self, batch: &mut Vec<Queued>) {
         if batch.is_empty() {
             return;
@@ -136,7 +134,7 @@ impl ForwardedLeasesTask {
         let count = batch.len().min(convert::REQUESTS_PER_CALL_MAX);
         let requests: Vec<_> = batch[..count].iter().map(|waiting| waiting.request).collect();
         let Some(statuses) = self.call(&leadership, requests).await else {
-            let _ = timeout(RECHECK, self.leadership.changed()).await;
+            let _ = timeout(RETRY_PAUSE, self.leadership.changed()).await;
             return;
         };
         let mut retry = Vec::new();
@@ -149,13 +147,12 @@ impl ForwardedLeasesTask {
                     continue;
                 }
             };
-            // The caller may have given up.
             let _ = waiting.sender.send(time);
         }
         let only_expiring = batch.is_empty() && !retry.is_empty();
         batch.append(&mut retry);
         if only_expiring {
-            sleep(RECHECK).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -24,23 +24,29 @@ use crate::consensus::term::{LeaderTerm, Succession};
 use crate::consensus::transport::wire;
 use crate::services::context::JobContext;
 
-/// The pause between two read barriers. Up to this much of each term does not count as idle time.
-const CONFIRM_EVERY: Duration = Duration::from_millis(250);
+/// The interval between leadership confirmations. Time after the last one is not counted as idle time.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes over the previous leader's idle times, and counts idle time for the next leader, until `end`.
 pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, end: CancellationToken) {
-    let both = async { tokio::join!(inherit(&context, &lessor, term), confirm(&context, &lessor, term)) };
+    let both = async {
+        tokio::join!(
+            inherit(&context, &lessor, term),
+            reconfirm(&context, &lessor, term)
+        )
+    };
     tokio::select! {
         _ = both => {}
         () = end.cancelled() => {}
     }
 }
 
-async fn confirm(context: &JobContext, lessor: &Lessor, term: Term) {
+/// Periodically confirms leadership with a read barrier, until all inherited leases have been renewed.
+async fn reconfirm(context: &JobContext, lessor: &Lessor, term: Term) {
     loop {
-        sleep(CONFIRM_EVERY).await;
+        sleep(CONFIRM_INTERVAL).await;
         if !lessor.awaits_renewals() {
             return;
         }

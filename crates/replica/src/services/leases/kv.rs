@@ -13,7 +13,6 @@ use crate::base::unavailable::Unavailable;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 
-/// Serves lease requests on the leader; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct KvLeaseService {
     pub(crate) barrier: ReadBarrier,

@@ -81,8 +81,7 @@ fn from_report(news: Option<wire::KeeperNews>) -> LeaseAction {
         (Some(What::Kept(_)), Some(at)) => LeaseAction::HolderRenewed { at },
         (Some(What::Broke(_)), Some(at)) => LeaseAction::HolderDisconnected { at, host },
         (Some(What::Back(_)), Some(at)) => LeaseAction::HolderReconnected { at, host },
-        // The kind is unknown, or the event is older than this host's clock. Such a report can safely be
-        // ignored.
+        // Ignore a report of an unknown kind, or one whose age exceeds the range of the monotonic clock.
         (_, None) | (None, _) => LeaseAction::TimeToLive,
     }
 }

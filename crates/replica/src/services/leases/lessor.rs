@@ -38,24 +38,23 @@ use crate::state::watch::Cancelled;
 
 /// The limit on leases that one command expires. Any others follow in the next command.
 const EXPIRIES_PER_COMMAND: usize = 1_024;
-/// How long the leader waits for the outcome of an expiry before it proposes the rest.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after an expiry that failed with a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
 const JITTER: f64 = 0.1;
-/// After a leader change, all sessions should resume within [`resume_within`]. The reconnect period is this
-/// many times as long, and restarts whenever a session returns. During it, a broken or late stream is more
-/// likely due to load than to a dead worker, so no session expires. With 10,000 sessions and two busy loops
-/// on two cores, resuming took 23 s, and 684 sessions were lost if the period did not restart.
-const RECONNECT_PERIODS: u32 = 3;
+/// After a leader change, no session expires during the reconnect period, because a late worker is more
+/// likely overloaded than dead. The period is [`resume_within`] times this factor, and restarts whenever a
+/// session resumes. (Without the restart, a test on two overloaded cores, where resuming took 23 s, lost 684
+/// of 10,000 sessions.)
+const RECONNECT_FACTOR: u32 = 3;
 /// However often leaders change and other sessions return, a session lasts at most this much longer than its
 /// TTL and one reconnect period.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Added to the TTL of a lease that is renewed through a silent replica. With common settings a gRPC client
 /// needs up to this long to give up on a connection: it pings after 10 s and waits 20 s.
 const SILENT_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
-/// The log line for a revoked orphan counts at most this many keys.
+/// When an orphaned lease is revoked, the log line reports its number of keys, counted up to this limit.
 const KEYS_COUNTED_MAX: usize = 1_000;
 /// The number of sessions per second that a new leader can resume beside its other work, on two shared cores.
 const RESUMED_PER_S: u64 = 5_000;
@@ -90,9 +89,8 @@ struct Running {
     /// The latest time at which this replica is known to have led with a majority.
     confirmed: Duration,
     timers: LeaseTimers,
-    /// The time within which all sessions should resume.
     resume_time: Duration,
-    /// The end of the reconnect period. See [`RECONNECT_PERIODS`].
+    /// The end of the reconnect period. See [`RECONNECT_FACTOR`].
     reconnecting_until: Duration,
     /// Shortens the leases whose holder's connection broke. `None` if no orphan grace period is set.
     guard: Option<OrphanGuard>,
@@ -102,7 +100,7 @@ struct Running {
 
 impl Running {
     /// Starts timers for new leases, and stops those of leases that have ended.
-    fn follow(&mut self, leases: &KvLeases, now: Duration) {
+    fn sync_leases(&mut self, leases: &KvLeases, now: Duration) {
         // Ignore a caller that arrives late with an older state.
         if leases.revision() <= self.known.revision() {
             return;
@@ -126,7 +124,7 @@ impl Running {
         match lease {
             Leased::Session(_) => {
                 let latest =
-                    self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_PERIODS + RECONNECT_WAIT_MAX;
+                    self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_FACTOR + RECONNECT_WAIT_MAX;
                 Some(self.reconnecting_until.min(latest))
             }
             Leased::Kv(grant) if is_fenced(grant.lease) => None, // Its holder relies on the exact TTL.
@@ -244,7 +242,7 @@ impl Lessor {
             confirmed: now,
             timers,
             resume_time,
-            reconnecting_until: now + resume_time * RECONNECT_PERIODS,
+            reconnecting_until: now + resume_time * RECONNECT_FACTOR,
             guard: self
                 .orphan_grace
                 .map(|grace| OrphanGuard::new(self.started, now, grace)),
@@ -253,7 +251,6 @@ impl Lessor {
         self.wake.notify_one();
     }
 
-    /// Stops all timers, because this replica no longer leads.
     pub(crate) fn end_term(&self) {
         quorate_types::sabotage!(StaleLeaderExpires => return;);
         let mut running = self.running();
@@ -316,11 +313,10 @@ impl Lessor {
         }
     }
 
-    /// Updates the timers to the current set of etcd leases.
-    fn follow(&self, leases: &KvLeases) {
+    fn sync_leases(&self, leases: &KvLeases) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
-            running.follow(leases, now);
+            running.sync_leases(leases, now);
         }
         self.wake.notify_one();
     }
@@ -339,7 +335,7 @@ impl Lessor {
         let now = self.now();
         let mut running = self.running();
         let running = running.as_mut()?;
-        running.follow(leases, now);
+        running.sync_leases(leases, now);
         let due = running.timers.next_due();
         let mut restored = 0;
         let mut serve = |request: &LeaseRequest| running.serve(*request, via, arrived, now, &mut restored);
@@ -370,13 +366,13 @@ impl Lessor {
         if is_returning {
             running.reconnecting_until = running
                 .reconnecting_until
-                .max(now + running.resume_time * RECONNECT_PERIODS);
+                .max(now + running.resume_time * RECONNECT_FACTOR);
         }
         Some(ttl)
     }
 
-    /// Expires a session whose stream broke after `grace`, unless it is renewed. The session may be so new
-    /// that it has no timer yet.
+    /// Handles a broken stream: the session expires after `grace` unless it is renewed. The session may be so
+    /// new that it has no timer yet.
     pub(crate) fn suspect(&self, lease: Lease, grace: Duration) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
@@ -444,12 +440,12 @@ pub(crate) async fn run(
     };
     let mut kv_leases = context.applied_state.kv_leases();
     // Pick up the leases granted since the timers started.
-    lessor.follow(&context.applied_state.image().kv_leases());
+    lessor.sync_leases(&context.applied_state.image().kv_leases());
     loop {
         let due = lessor.next_due();
         tokio::select! {
             next = watcher.next() => match next {
-                Ok(change_set) => follow(&context, &lessor, &change_set.changes),
+                Ok(change_set) => track_sessions(&context, &lessor, &change_set.changes),
                 Err(Cancelled::Stopped) => return,
                 // The watch fell too far behind. Restart the timers from the current state.
                 Err(Cancelled::Compacted { .. }) => {
@@ -464,18 +460,18 @@ pub(crate) async fn run(
             () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
                 expire(&context, &lessor).await;
             }
-            Ok(()) = kv_leases.changed() => lessor.follow(&context.applied_state.image().kv_leases()),
+            Ok(()) = kv_leases.changed() => lessor.sync_leases(&context.applied_state.image().kv_leases()),
             () = lessor.wake.notified() => {}
             () = end.cancelled() => return,
         }
     }
 }
 
-fn follow(context: &JobContext, lessor: &Lessor, changes: &[quorate_state::Change]) {
+fn track_sessions(context: &JobContext, lessor: &Lessor, changes: &[quorate_state::Change]) {
     for change in changes {
         match (change.resource_before(), change.resource_after()) {
             (None, Some(Resource::Session(session))) => {
-                // The image may be past the session's end already; its change set follows.
+                // The session may have ended already. A later change set then reports that.
                 if let Some(lease) = context.applied_state.image().lease(session.id) {
                     lessor.granted(lease);
                 }

@@ -1,5 +1,7 @@
-//! Tests of when the lessor expires leases, on a paused clock. A fenced lease is one that must keep its exact
-//! TTL.
+//! Tests of when the lessor expires leases and worker sessions, on a paused clock. A fenced lease must keep
+//! its exact TTL. A silent replica is an unresponsive one. The reconnect period follows a leader change, and
+//! no session expires in it. `suspect` reports a session's broken stream. Idle time is time without a
+//! renewal; a new leader inherits it and subtracts it from the TTL.
 
 use quorate_coordinator::{OpenSession, Worker, WorkerKind};
 use quorate_machine::Machine;
@@ -95,7 +97,7 @@ async fn no_session_expires_while_others_are_still_resuming() {
     let leases: Vec<_> = image.leases().collect();
     let lessor = Lessor::new(None, OrphanCounters::default());
     lessor.start_term(Term(1), &image);
-    let reconnect_period = resume_within(COUNT) * RECONNECT_PERIODS;
+    let reconnect_period = resume_within(COUNT) * RECONNECT_FACTOR;
     // The sessions return one by one, which takes far longer than a TTL.
     for lease in &leases[..10] {
         advance(reconnect_period - Duration::from_millis(1)).await;
@@ -133,7 +135,7 @@ async fn repeated_reconnect_periods_do_not_keep_a_session_alive() {
     let image = with_sessions(COUNT);
     let lessor = Lessor::new(None, OrphanCounters::default());
     let began = Instant::now();
-    let reconnect_period = resume_within(COUNT) * RECONNECT_PERIODS;
+    let reconnect_period = resume_within(COUNT) * RECONNECT_FACTOR;
     for term in 1.. {
         lessor.start_term(Term(term), &image);
         lessor.inherit(&lessor.idle_in(Term(term - 1)).expect("an earlier term"));

@@ -1,9 +1,9 @@
 //! Shortens the timer of an orphaned lease (one whose holder's connection broke) to the grace period, and
 //! restores the timer if the holder returns.
 //!
-//! The grace begins when the connection broke, but not before this leader's term, and not long before the
-//! report arrived: what delayed the report may also have delayed a renewal. [`super::orphans`] decides which
-//! leases are orphaned.
+//! The grace period begins when the connection broke, but not before this leader's term, and at most
+//! [`REPORT_AGE_MAX`] before the report arrived, because a renewal may have been delayed just like the
+//! report. [`super::orphans`] decides which leases are orphaned.
 
 use std::time::Duration;
 
@@ -21,17 +21,16 @@ const REPORT_AGE_MAX: Duration = Duration::from_millis(200);
 pub(crate) struct OrphanGuard {
     /// The origin of all times that are stored as durations.
     started: Instant,
-    /// When this replica became the leader.
-    since: Duration,
+    elected: Duration, // When this replica became the leader.
     grace: Duration,
     orphans: Orphans,
 }
 
 impl OrphanGuard {
-    pub(crate) fn new(started: Instant, since: Duration, grace: Duration) -> Self {
+    pub(crate) fn new(started: Instant, elected: Duration, grace: Duration) -> Self {
         Self {
             started,
-            since,
+            elected,
             grace,
             orphans: Orphans::default(),
         }
@@ -59,7 +58,7 @@ impl OrphanGuard {
                 let at = self.since_start(at);
                 let broke = Break { connection, host, at };
                 let (is_orphan, restored) = self.orphans.check_break(lease, broke);
-                let begins = at.max(arrived.saturating_sub(REPORT_AGE_MAX)).max(self.since);
+                let begins = at.max(arrived.saturating_sub(REPORT_AGE_MAX)).max(self.elected);
                 if is_orphan && let Some(expires_at) = timers.shorten(timer, begins, self.grace) {
                     self.orphans.orphaned(lease, broke, expires_at);
                 }
@@ -149,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn the_grace_period_starts_at_the_break_within_limits() {
+    fn the_grace_period_starts_at_the_disconnect_unless_that_is_too_long_ago() {
         // When the connection broke, when the report arrived, and when the lease expires.
         let cases = [
             ("reported at once", 20_000, 20_000, 21_000),
-            ("reported soon", 20_000, 20_150, 21_000),
+            ("reported after 150 ms", 20_000, 20_150, 21_000),
             ("reported late", 20_000, 25_000, 25_800),
             ("broke before the leader's term", 9_900, 10_050, 11_000),
-            ("a clock that runs ahead", 20_100, 20_000, 21_100),
+            ("break dated after its report", 20_100, 20_000, 21_100),
             ("the TTL ends first", 69_500, 69_600, 70_000),
         ];
         for (name, at, arrived, want) in cases {
@@ -174,7 +173,7 @@ mod tests {
         let broke = leader.on_disconnected(20_000);
         leader.report(1, broke, 20_100);
         leader.report(1, broke, 20_500);
-        assert_eq!(leader.timers.next_due(), Some(ms(21_000)), "reported twice");
+        assert_eq!(leader.timers.next_due(), Some(ms(21_000)));
         assert_eq!(
             leader.report(1, LeaseAction::Renew, 20_600),
             0,
@@ -191,7 +190,7 @@ mod tests {
         leader.report(1, broke, 20_100);
         assert_eq!(leader.report(2, LeaseAction::Renew, 20_600), 1);
         assert_eq!(leader.timers.next_due(), Some(ms(80_600)));
-        assert_eq!(leader.report(1, broke, 20_700), 0, "reported again");
+        assert_eq!(leader.report(1, broke, 20_700), 0, "a repeated report");
         assert_eq!(leader.timers.next_due(), Some(ms(80_600)));
     }
 }

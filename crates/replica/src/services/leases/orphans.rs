@@ -11,9 +11,9 @@
 //!   before it. etcd's Go and Java clients do this: they reopen the stream after half a second, but renew a
 //!   lease only a third of its TTL after the last renewal.
 //!
-//! Signs and reports carry their age, and may arrive in any order from any replica with the same result. When
-//! in doubt, a lease keeps its TTL. The timers are in [`super::timers`], and each replica detects the broken
-//! connections of its own clients.
+//! Replicas report breaks and signs of life with their times, so the order of arrival does not affect the
+//! result. When in doubt, a lease keeps its TTL. Each replica detects the broken connections of its own
+//! clients.
 //!
 //! Times are durations since an arbitrary start, so that the tests need no clock.
 
@@ -22,10 +22,9 @@ use std::time::Duration;
 
 use quorate_kv::KvGrant;
 
-/// A program that has moved to another connection closes the old one within this.
+/// A client program that has switched to another connection closes the old one within this time.
 const MOVE_SLACK: Duration = Duration::from_secs(2);
-/// On a busy host, a replica may notice a broken connection this long after another has seen the client
-/// return.
+/// On a busy host, one replica may notice a broken connection this long after another has seen the reconnect.
 const RECONNECT_SLACK: Duration = Duration::from_millis(500);
 /// The limit on stored signs of life. Beyond it the oldest is evicted, and breaks before that sign are
 /// ignored.
@@ -105,7 +104,7 @@ impl Orphans {
     /// Returns whether the break orphans `lease`, and the leases that turn out to have a live holder.
     pub(crate) fn check_break(&mut self, lease: KvGrant, broke: Break) -> (bool, Vec<Restored>) {
         let Break { connection, host, at } = broke;
-        if self.signs.is_unknown(at) {
+        if self.signs.may_be_evicted(at) {
             return (false, Vec::new());
         }
         if let Some(known) = self.holders.get(&lease).copied()
@@ -142,7 +141,7 @@ impl Orphans {
     }
 
     fn record_sign(&mut self, sign: SignOfLife, at: Duration) -> Vec<Restored> {
-        self.signs.note(sign, at);
+        self.signs.record(sign, at);
         let is_restored = |orphan: &Orphan| {
             let matches_sign = match sign {
                 SignOfLife::Connection(connection) => orphan.broke.connection == connection,
@@ -170,7 +169,7 @@ enum SignOfLife {
 }
 
 impl SignOfLife {
-    /// How long before a break the sign may come.
+    /// A sign of life still counts if it precedes the break by at most this long.
     fn slack(self) -> Duration {
         match self {
             Self::Connection(_) => MOVE_SLACK,
@@ -189,7 +188,7 @@ struct Signs {
 }
 
 impl Signs {
-    fn note(&mut self, sign: SignOfLife, at: Duration) {
+    fn record(&mut self, sign: SignOfLife, at: Duration) {
         let before = self.last.get(&sign).copied();
         if before.is_some_and(|before| before >= at) {
             return;
@@ -211,7 +210,7 @@ impl Signs {
         self.last.get(&sign).is_some_and(|last| *last >= at)
     }
 
-    fn is_unknown(&self, at: Duration) -> bool {
+    fn may_be_evicted(&self, at: Duration) -> bool {
         self.evicted_until
             .is_some_and(|evicted_until| at <= evicted_until)
     }
@@ -224,7 +223,7 @@ mod tests {
     use super::*;
 
     const HOST: u64 = 9;
-    const END: Duration = Duration::from_secs(60);
+    const EXPIRES_AT: Duration = Duration::from_secs(60);
 
     fn lease(lease: i64) -> KvGrant {
         let granted = Revision(2);
@@ -263,12 +262,12 @@ mod tests {
                     };
                     let (is_orphan, restored) = orphans.check_break(lease(id), broke);
                     if is_orphan {
-                        orphans.orphaned(lease(id), broke, END);
+                        orphans.orphaned(lease(id), broke, EXPIRES_AT);
                     }
                     restored
                 }
             };
-            assert!(restored.iter().all(|(_, expires_at)| *expires_at == END));
+            assert!(restored.iter().all(|(_, expires_at)| *expires_at == EXPIRES_AT));
         }
         (0..10).filter(|id| orphans.is_orphan(lease(*id))).collect()
     }
@@ -395,7 +394,7 @@ mod tests {
                 &[Reconnect(HOST, 9), Disconnect(1, 1, 510)],
                 &[1],
             ),
-            ("wrong host", &[Disconnect(1, 1, 10), Reconnect(7, 20)], &[1]),
+            ("other host", &[Disconnect(1, 1, 10), Reconnect(7, 20)], &[1]),
             (
                 "a report older than another connection's renewal",
                 &[Renewed(1, 2, 8), Reported(1, 1, 5), Disconnect(1, 1, 10)],
@@ -436,7 +435,7 @@ mod tests {
             at: ms(10),
         };
         orphans.renewed(lease(1), 1, ms(5));
-        orphans.orphaned(lease(1), broke, END);
+        orphans.orphaned(lease(1), broke, EXPIRES_AT);
         orphans.on_lease_ended(lease(1));
         assert!(!orphans.is_orphan(lease(1)));
         assert!(orphans.holders.is_empty());

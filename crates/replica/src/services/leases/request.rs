@@ -1,4 +1,5 @@
-//! Requests and reports about etcd leases, and the leader's responses.
+//! Requests to the leader about etcd leases, reports about a lease holder's (client's) connection, and
+//! responses.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ pub(crate) struct LeaseRequest {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseAction {
-    /// Returns the remaining time.
+    /// Queries the remaining time without renewing.
     TimeToLive,
-    /// Renews the lease.
+    /// Restores the full TTL.
     Renew,
     /// Reports that this connection renewed the lease at `at`.
     HolderRenewed { at: Instant },

@@ -17,7 +17,7 @@ use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 
-/// A session as its worker holds it.
+/// The result of opening or renewing a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
     /// The session.
@@ -100,7 +100,6 @@ impl Sessions {
     /// Reports that the session's stream broke. The session expires after the grace period unless it is
     /// renewed. Does nothing on a follower.
     pub fn suspect(&self, session: LeaseId) {
-        // A session that is not in the image has already ended.
         if let Some(lease) = self.applied_state.image().lease(session) {
             self.leases.suspect(lease, self.grace);
         }

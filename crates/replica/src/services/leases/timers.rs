@@ -26,13 +26,14 @@ pub(crate) type Idle = (Leased, Duration);
 
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTimers {
-    /// When the timers started. A renewal that has waited through an election may be older than a whole TTL.
+    /// When the timers started. Earlier renewals count from here, as they may have waited out a long
+    /// election.
     since: Duration,
     timers: BTreeMap<Leased, Timer>,
     /// The leases ordered by expiry time, without those whose expiry is proposed.
     due: BTreeSet<(Duration, Leased)>,
     /// Leases from earlier terms that this leader has not renewed yet.
-    awaited: BTreeSet<Leased>,
+    unrenewed: BTreeSet<Leased>,
 }
 
 #[derive(Debug)]
@@ -76,7 +77,7 @@ impl LeaseTimers {
     /// Like [`Self::start`], for a lease from an earlier term.
     pub(crate) fn start_inherited(&mut self, lease: Leased, ttl: Duration, now: Duration) {
         self.start(lease, ttl, now);
-        self.awaited.insert(lease);
+        self.unrenewed.insert(lease);
         if let Some(timer) = self.timers.get_mut(&lease) {
             timer.inherited_ends = Some(timer.ttl_ends);
         }
@@ -84,26 +85,26 @@ impl LeaseTimers {
 
     /// Whether the lease is from an earlier term and has not been renewed in this one.
     pub(crate) fn is_awaited(&self, lease: Leased) -> bool {
-        self.awaited.contains(&lease)
+        self.unrenewed.contains(&lease)
     }
 
     pub(crate) fn awaits_any(&self) -> bool {
-        !self.awaited.is_empty()
+        !self.unrenewed.is_empty()
     }
 
     /// The leases not yet renewed in this term, with their idle time at `until`, in order of expiry.
     pub(crate) fn idle(&self, until: Duration) -> Vec<Idle> {
-        let awaited = self.timers.iter().filter(|(lease, _)| self.is_awaited(**lease));
-        let mut awaited: Vec<_> = awaited.collect();
-        awaited.sort_by_key(|(_, timer)| timer.ttl_ends);
+        let unrenewed = self.timers.iter().filter(|(lease, _)| self.is_awaited(**lease));
+        let mut unrenewed: Vec<_> = unrenewed.collect();
+        unrenewed.sort_by_key(|(_, timer)| timer.ttl_ends);
         let idle = |timer: &Timer| (until + timer.ttl).saturating_sub(timer.ttl_ends);
-        awaited
+        unrenewed
             .into_iter()
             .map(|(lease, timer)| (*lease, idle(timer)))
             .collect()
     }
 
-    /// Shortens an awaited lease that had already been idle for `idle` at `since`.
+    /// Subtracts `idle`, the time without renewal before `since`, from a lease not yet renewed in this term.
     pub(crate) fn inherit(&mut self, lease: Leased, idle: Duration, since: Duration) {
         if self.is_awaited(lease)
             && let Some(timer) = self.timers.get_mut(&lease)
@@ -128,9 +129,9 @@ impl LeaseTimers {
         }
     }
 
-    /// When the TTL of the last renewal that may have come through one of `replicas` runs out. Later renewals
-    /// elsewhere do not show that the holder has left: Milvus renews by single calls while its stream is
-    /// stuck.
+    /// The latest TTL end among renewals that `replicas` forwarded, or may have forwarded in an earlier term.
+    /// Later renewals through other replicas are ignored, because the client's keepalive stream may still be
+    /// stuck at one of `replicas`: Milvus then renews with separate calls.
     pub(crate) fn ttl_ends_via(&self, lease: Leased, replicas: &[NodeId]) -> Option<Duration> {
         let timer = self.timers.get(&lease)?;
         let known = timer.ends_via.iter().filter(|(node, _)| replicas.contains(node));
@@ -144,9 +145,8 @@ impl LeaseTimers {
         }
     }
 
-    /// Removes the timer of a lease that was closed or has expired.
     pub(crate) fn stop(&mut self, lease: Leased) {
-        self.awaited.remove(&lease);
+        self.unrenewed.remove(&lease);
         if let Some(timer) = self.timers.remove(&lease) {
             self.due.remove(&(timer.expires_at, lease));
         }
@@ -160,7 +160,7 @@ impl LeaseTimers {
         timer.renewed_at = timer.renewed_at.max(arrived);
         timer.ttl_ends = timer.renewed_at + timer.ttl;
         timer.expires_at = timer.ttl_ends;
-        self.awaited.remove(&lease);
+        self.unrenewed.remove(&lease);
         self.due.insert((timer.expires_at, lease));
         Some(timer.ttl)
     }
@@ -228,7 +228,6 @@ impl LeaseTimers {
         self.due.first().map(|(expires_at, _)| *expires_at)
     }
 
-    /// The number of timers, including those whose expiry is in flight.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.timers.len()
@@ -259,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_due_after_its_time_and_not_before() {
+    fn a_lease_is_due_exactly_when_its_ttl_ends() {
         let mut timers = running();
         assert_eq!(timers.next_due(), Some(ms(100)));
         assert_eq!(timers.take_due(ms(99), 10), []);
@@ -296,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_that_was_not_executed_gives_the_lease_back() {
+    fn put_back_makes_a_due_lease_renewable_again() {
         let mut timers = running();
         assert_eq!(timers.take_due(ms(100), 10), [A]);
         timers.put_back(&[A, B]);
@@ -361,7 +360,7 @@ mod tests {
             timers.inherit(lease, ms(60), ms(1_000));
         }
         assert_eq!(timers.left(A, ms(1_005)), Some(ms(35)));
-        assert_eq!(timers.left(B, ms(1_005)), Some(TTL), "the renewal came first");
+        assert_eq!(timers.left(B, ms(1_005)), Some(TTL), "B was renewed in time");
         timers.extend_to(A, ms(5_000));
         assert_eq!(
             timers.idle(ms(1_070)),

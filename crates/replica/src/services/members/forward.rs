@@ -18,13 +18,11 @@ use crate::consensus::transport::peers::Peer;
 use crate::requests::forward::Forwarder;
 use crate::requests::routing::{connection_to, deposed, is_rejection};
 
-/// The pause before a change is resent to the same leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The members, and whether each votes.
 type MemberList = Vec<(Member, bool)>;
 
-/// Sends membership changes to the leader; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct MemberChanges {
     pub(crate) forwarder: Forwarder,
@@ -121,13 +119,13 @@ async fn send(peer: &Peer, change: &MemberChange) -> Attempt {
 /// Checks that a requested address change took effect. A leader of an older release ignores that part of a
 /// change and reports success.
 fn check_relocated(change: &MemberChange, members: MemberList) -> Result<MemberList, MemberError> {
-    let is_elsewhere = |(member, _): &(Member, bool)| {
+    let has_old_address = |(member, _): &(Member, bool)| {
         let relocation = change.relocate.as_ref();
         relocation.is_some_and(|relocation| {
             relocation.node == member.node && relocation.peer_address != member.peer_address
         })
     };
-    if members.iter().any(is_elsewhere) {
+    if members.iter().any(has_old_address) {
         Err(MemberError::Address(
             "the leader's version cannot change a member's address; upgrade it first".to_owned(),
         ))
@@ -197,8 +195,8 @@ mod tests {
             node: NodeId(4),
             why: "it is not connected".to_owned(),
         };
-        // Columns: the name, the attempt, the result with `maybe_executed` if this is the first attempt, and
-        // the result if an earlier attempt was lost.
+        // Columns: the name; the attempt; the result and the new `maybe_executed` after a first attempt; the
+        // result if an earlier attempt was lost.
         let cases = [
             (
                 "success",

@@ -42,7 +42,6 @@ enum Request {
     Publish(Member, BootId, Done<()>),
 }
 
-/// The handle for requesting membership changes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct MemberManager(mpsc::Sender<Request>);
 
@@ -127,7 +126,7 @@ impl MemberManagerTask {
         let view = self.view()?;
         let after = match plan::admit(&view, applicant)? {
             Admission::Member(node) => return Ok(node),
-            Admission::Admit { after } => after,
+            Admission::Admit { after } => after, // The members to remove before the admission.
         };
         let reserved = {
             let state = self.current_state().await?;
@@ -139,7 +138,7 @@ impl MemberManagerTask {
             )?
         };
         if !after.is_empty() {
-            self.withdraw(&view, &after).await?;
+            self.drop_pending(&view, &after).await?;
             self.write(MembershipEdit::RemoveNodes(after)).await?;
         }
         let node = match reserved {
@@ -160,7 +159,7 @@ impl MemberManagerTask {
         }
         let view = self.view()?;
         match plan::change(&view, change)? {
-            Step::Nothing => self.withdraw(&view, &change.remove).await,
+            Step::Nothing => self.drop_pending(&view, &change.remove).await,
             Step::TransferLeadership { to } => {
                 if !view.voters.contains(&to) {
                     tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
@@ -173,7 +172,7 @@ impl MemberManagerTask {
                 voters,
                 remove_learners,
             } => {
-                self.withdraw(&view, &change.remove).await?;
+                self.drop_pending(&view, &change.remove).await?;
                 tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
                 if voters != view.voters {
                     self.write(MembershipEdit::ReplaceAllVoters(voters.clone()))
@@ -197,7 +196,7 @@ impl MemberManagerTask {
     }
 
     /// Removes the pending members (added by an operator, but not fully joined) among `leaving`.
-    async fn withdraw(&self, view: &View, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
+    async fn drop_pending(&self, view: &View, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         let pending = self.applied_state.image().pending_members();
         for node in pending::withdrawn(view, &pending, leaving) {
             self.remove_pending(node).await?;
@@ -223,8 +222,8 @@ impl MemberManagerTask {
         let Some(member) = relocation::moved(&view, request)? else {
             return Ok(());
         };
-        // etcd's procedure updates the only member before it restarts at the new address. No peer has to
-        // reach it.
+        // Skip the reachability check for a single member in etcd mode: as in etcd, its address is updated
+        // before it restarts there, and no peer has to reach it.
         if !self.etcd_membership || view.members.len() > 1 {
             let responding = relocation::responding(&view, &member, &self.consensus.peers.network()).await;
             if relocation::step(&view, member.node, &responding)? == relocation::Step::TransferLeadership {
@@ -306,7 +305,6 @@ impl MemberManagerTask {
         }
     }
 
-    /// Completes a joint change that was left half-way.
     async fn finish_joint_change(&self) -> Result<(), MemberError> {
         if !self.consensus.is_changing_voters() {
             return Ok(());
@@ -343,12 +341,11 @@ impl MemberManagerTask {
             };
             match plan::fresh_id(view, first + (len - 1)) {
                 Ok(node) => return Ok(node),
-                Err(more) => count = more,
+                Err(needed) => count = needed, // The counter is still below the ids in use.
             }
         }
     }
 
-    /// The membership as this leader sees it.
     fn view(&self) -> Result<View, MemberError> {
         if !self.is_serving() {
             return Err(MemberError::NotLeader);
@@ -357,7 +354,6 @@ impl MemberManagerTask {
     }
 }
 
-/// The names and ids of `nodes`, for log lines.
 fn names(view: &View, nodes: &BTreeSet<NodeId>) -> String {
     let named = |node: &NodeId| match view.members.get(node) {
         Some(member) => format!("{} (node {node})", member.name),

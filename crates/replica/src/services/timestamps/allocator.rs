@@ -1,4 +1,5 @@
-//! Issues timestamps from reserved time. No I/O.
+//! Issues hybrid timestamps (milliseconds and a logical counter) from time ranges reserved in the log. No
+//! I/O.
 //!
 //! Every timestamp lies in a range that was reserved for this allocator alone, and is above all that it
 //! issued before. The physical part is the current time ([`super::time`]). If more timestamps are requested
@@ -12,9 +13,9 @@ use super::time::{ClockApart, Clocks, Time}; // `ClockApart` is the error for ex
 /// How far ahead time is reserved. This is also the most that a new leader skips.
 const WINDOW_MS: u64 = 3_000;
 /// More time is reserved when less than this is left. It is longer than most disk stalls.
-const LOW_MS: u64 = 2_000;
+const REFILL_BELOW_MS: u64 = 2_000;
 /// If timestamps were in use this recently before a leader change, the new leader reserves time at once.
-const IN_USE_MS: u64 = 10_000;
+const RECENT_USE_MS: u64 = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct Allocator {
@@ -23,7 +24,6 @@ pub(crate) struct Allocator {
     next: u64,
     /// The first timestamp that is not reserved.
     end: u64,
-    /// Whether more time should be reserved.
     is_low: bool,
 }
 
@@ -46,7 +46,7 @@ impl Allocator {
             time: Time::begin(bound_ms, clocks),
             next: bound,
             end: bound,
-            is_low: bound_ms > 0 && bound_ms.saturating_add(IN_USE_MS) >= clocks.wall_ms,
+            is_low: bound_ms > 0 && bound_ms.saturating_add(RECENT_USE_MS) >= clocks.wall_ms,
         }
     }
 
@@ -56,7 +56,8 @@ impl Allocator {
         let first = self.next.max(Timestamp::first_of(now_ms).0);
         let next = first.saturating_add(count.into());
         let is_reserved = next <= self.end;
-        self.is_low |= !is_reserved || self.end < Timestamp::first_of(now_ms.saturating_add(LOW_MS)).0;
+        self.is_low |=
+            !is_reserved || self.end < Timestamp::first_of(now_ms.saturating_add(REFILL_BELOW_MS)).0;
         if !is_reserved {
             return Ok(None);
         }
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_rise_within_what_is_reserved() {
+    fn timestamps_increase_and_stay_within_the_reserved_range() {
         let whole_ms = 1 << 18;
         // Columns: the time in ms, the count, and the first timestamp as (ms, logical part).
         let cases = [
@@ -171,7 +172,7 @@ mod tests {
         assert_eq!(need(&mut allocator, 1_001), Some(4_001));
         allocator.reserved(START_MS + 3_000, START_MS + 4_001);
         assert_eq!(need(&mut allocator, 1_500), None);
-        assert_eq!(parts(allocator.take(1, at(90_000))), None, "after a pause");
+        assert_eq!(parts(allocator.take(1, at(90_000))), None, "range expired");
         assert_eq!(need(&mut allocator, 90_000), Some(93_000));
         allocator.on_rejected();
         assert_eq!(need(&mut allocator, 90_000), None);

@@ -31,11 +31,8 @@ use time::Clocks;
 
 pub use time::ClockApart;
 
-/// How long the leader waits for one reservation.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after a reservation that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// The pause after a reservation that the cluster rejected.
 const REJECTED_PAUSE: Duration = Duration::from_millis(50);
 /// The pause when requests have used up the whole window.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(1);
@@ -66,9 +63,8 @@ struct Reservations {
     allocator: Allocator,
 }
 
-/// Why a request was not served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unmet {
+enum NotServed {
     /// The request must wait for more reserved time.
     Waiting,
     /// The term of the request's read barrier has ended.
@@ -117,22 +113,22 @@ impl TimestampOracle {
         term: Term,
         counts: &[u32],
         firsts: &mut Vec<Timestamp>,
-    ) -> Result<Option<Unmet>, ClockApart> {
+    ) -> Result<Option<NotServed>, ClockApart> {
         let mut leader_term = self.leader_term();
         // Read the clocks under the lock, so that time cannot go back between two callers.
         let clocks = self.clocks();
         let allocator = match leader_term.as_mut() {
             Some(leader_term) if leader_term.term == term => &mut leader_term.allocator,
-            Some(leader_term) if leader_term.term > term => return Ok(Some(Unmet::TermEnded)),
+            Some(leader_term) if leader_term.term > term => return Ok(Some(NotServed::TermEnded)),
             // This leader has not started its allocator yet.
-            _ => return Ok(Some(Unmet::Waiting)),
+            _ => return Ok(Some(NotServed::Waiting)),
         };
-        let mut unmet = None;
+        let mut not_served = None;
         for count in counts {
             match allocator.take(*count, clocks)? {
                 Some(first) => firsts.push(first),
                 None => {
-                    unmet = Some(Unmet::Waiting);
+                    not_served = Some(NotServed::Waiting);
                     break;
                 }
             }
@@ -140,7 +136,7 @@ impl TimestampOracle {
         if allocator.is_low() {
             self.low.notify_one();
         }
-        Ok(unmet)
+        Ok(not_served)
     }
 
     fn with_allocator<T>(&self, act: impl FnOnce(&mut Allocator, Clocks) -> T) -> Option<T> {
@@ -209,7 +205,6 @@ pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: 
     }
 }
 
-/// Issues timestamps. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Timestamps {
     pub(crate) barrier: ReadBarrier,
@@ -232,8 +227,10 @@ impl Timestamps {
         loop {
             match self.oracle.take(term, &counts[firsts.len()..], &mut firsts) {
                 Ok(None) => return Ok(Ok(firsts)),
-                Ok(Some(Unmet::Waiting)) => {}
-                Ok(Some(Unmet::TermEnded)) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
+                Ok(Some(NotServed::Waiting)) => {}
+                Ok(Some(NotServed::TermEnded)) => {
+                    return Err(Unavailable::not_leader(&self.leadership.borrow()));
+                }
                 Err(skew) => return Ok(Err(NoTimestamps::Clock(skew))),
             }
             let waited = async {

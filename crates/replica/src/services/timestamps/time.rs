@@ -1,17 +1,17 @@
 //! The physical time of timestamps: the wall clock with its jumps smoothed out. No I/O.
 //!
-//! A leader term starts at the wall clock time, or at the bound of earlier timestamps if that is later. The
-//! time then follows the wall clock and never goes back:
+//! A leader term starts at the wall clock time, or at the end of the time that earlier leaders reserved (the
+//! bound) if that is later. The time then follows the wall clock and never goes back:
 //!
 //! - If the wall clock is ahead by up to a second, the time catches up at once. If it is further ahead, the
 //!   time runs at twice the speed of the monotonic clock.
 //! - While the wall clock is behind, the time runs at half the speed of the monotonic clock.
 //! - If the two are more than [`SKEW_MS_MAX`] apart, requests fail with an error that says what to do.
 //!
-//! Timestamps never decrease, so following a forward jump cannot be undone: a clock that was hours ahead for
-//! a minute would leave them hours ahead. At twice the speed, that minute costs only a minute. Rejecting
-//! requests instead would stop all writes of the database for a harmless error, and a new leader, which
-//! starts above its predecessor's bound, would have to wait for its clock.
+//! Timestamps never decrease, so a clock that was hours ahead for one minute would leave them hours ahead if
+//! the time followed it at once. At twice the speed, they end up only one minute ahead. Failing requests on
+//! any skew would stop all database writes for a harmless error, and would make a new leader, which starts
+//! above the time that its predecessor reserved, wait for its clock.
 //!
 //! Only an absurd clock is rejected, such as one that a dead battery reset to 1970. The limit is more than a
 //! year because the year is often mistyped, and a leader with such a clock must not leave a bound that
@@ -25,7 +25,6 @@ const STEP_MS_MAX: u64 = 1_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 const NS_PER_MS: u128 = 1_000_000;
 
-/// One reading of both clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Clocks {
     /// Unix milliseconds.
@@ -43,7 +42,7 @@ pub enum ClockApart {
          replica"
     )]
     Ahead {
-        /// By how much.
+        /// The size of the skew.
         days: u64,
     },
     /// The clock is behind the timestamps already issued.
@@ -52,7 +51,7 @@ pub enum ClockApart {
          correct the clock, or transfer leadership to a replica with a correct clock"
     )]
     Behind {
-        /// By how much.
+        /// The size of the skew.
         days: u64,
     },
 }
