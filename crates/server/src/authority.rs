@@ -30,7 +30,7 @@ pub(crate) struct AuthorityRepair {
 
 impl AuthorityRepair {
     /// Appends the frames that `bytes` complete to `output`. Returns false once the filter is no longer
-    /// needed; it then holds nothing back.
+    /// needed; all buffered input is then in `output`.
     pub(crate) fn filter(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> bool {
         self.input.extend_from_slice(bytes);
         let mut rest = self.input.as_slice();
@@ -62,8 +62,7 @@ impl AuthorityRepair {
     }
 }
 
-/// The HEADERS frame with a valid authority. `None` if it needs no repair, or is malformed, which `h2` then
-/// reports.
+/// Returns the repaired HEADERS frame, or `None` if it is valid or so malformed that `h2` will reject it.
 fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
     let (span, value) = find_authority(frame)?;
     if value.is_empty() || Authority::try_from(value.as_slice()).is_ok() {
@@ -79,11 +78,11 @@ fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
     Some(repaired)
 }
 
-/// The position and the decoded value of a literal `:authority`. Pseudo-headers come first, so CONTINUATION
-/// frames need no attention.
+/// Finds the span and value of a literal `:authority`. Pseudo-headers come first, so it ignores CONTINUATION
+/// frames.
 fn find_authority(frame: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
     let flags = frame[4];
-    let mut block = Block {
+    let mut block = HpackReader {
         bytes: frame,
         at: FRAME_HEADER_BYTES,
     };
@@ -118,12 +117,12 @@ fn find_authority(frame: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
     }
 }
 
-struct Block<'a> {
+struct HpackReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl<'a> Block<'a> {
+impl<'a> HpackReader<'a> {
     fn byte(&mut self) -> Option<u8> {
         let byte = *self.bytes.get(self.at)?;
         self.at += 1;
@@ -205,16 +204,15 @@ mod tests {
         [&header[..], payload].concat()
     }
 
-    /// `POST`, `http` and `/` from the static table, then `field`.
+    /// Builds a header block: `POST`, `http` and `/` from the static table, then `field`.
     fn block(field: &[&[u8]]) -> Vec<u8> {
         [vec![0x83, 0x86, 0x84], field.concat()].concat()
     }
 
-    /// Filters `input` in chunks of `piece` bytes. Returns the output, and whether the filter is still
-    /// needed.
-    fn filtered(input: &[u8], piece: usize) -> (Vec<u8>, bool) {
+    /// Filters `input` in chunks. Returns the output, and whether the filter is still needed.
+    fn filtered(input: &[u8], chunk_size: usize) -> (Vec<u8>, bool) {
         let (mut repair, mut output, mut is_needed) = (AuthorityRepair::default(), Vec::new(), true);
-        for bytes in input.chunks(piece) {
+        for bytes in input.chunks(chunk_size) {
             if is_needed {
                 is_needed = repair.filter(bytes, &mut output);
             } else {
@@ -225,7 +223,7 @@ mod tests {
     }
 
     /// The lengths of the authorities of the requests that `h2` accepts.
-    async fn accepted(frames: &[u8], requests: usize) -> Vec<usize> {
+    async fn accepted_lengths(frames: &[u8], requests: usize) -> Vec<usize> {
         use tokio::io::AsyncWriteExt;
         let (mut client, server) = tokio::io::duplex(1 << 20);
         let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice();
@@ -265,13 +263,13 @@ mod tests {
                 ]
                 .concat();
                 assert!(
-                    accepted(&input, 4).await.is_empty(),
+                    accepted_lengths(&input, 4).await.is_empty(),
                     "h2 accepts unrepaired {value}"
                 );
-                for piece in [1, 7, input.len()] {
-                    let (output, is_needed) = filtered(&input, piece);
+                for chunk_size in [1, 7, input.len()] {
+                    let (output, is_needed) = filtered(&input, chunk_size);
                     assert!(is_needed);
-                    assert_eq!(accepted(&output, 4).await, [value.len(); 4], "{value}");
+                    assert_eq!(accepted_lengths(&output, 4).await, [value.len(); 4], "{value}");
                 }
             }
         }
@@ -288,8 +286,8 @@ mod tests {
         ];
         for first in first_frames {
             let input = [&SETTINGS[..], &first, b"the rest"].concat();
-            for piece in [1, input.len()] {
-                assert_eq!(filtered(&input, piece), (input.clone(), false), "{first:?}");
+            for chunk_size in [1, input.len()] {
+                assert_eq!(filtered(&input, chunk_size), (input.clone(), false), "{first:?}");
             }
         }
     }

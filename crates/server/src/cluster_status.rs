@@ -16,7 +16,7 @@ pub struct MemberStatus {
     pub answer: Result<StatusResponse, String>,
 }
 
-/// The statuses of all members.
+/// The statuses of all members. Each member is one replica.
 #[derive(Debug)]
 pub struct ClusterStatus {
     /// Sorted by node id.
@@ -70,14 +70,14 @@ impl ClusterStatus {
     /// The replica that reports itself as leader. If several do, the one with the highest term; the others
     /// are stale.
     pub fn claimed_leader(&self) -> Option<&MemberStatus> {
-        let leads = |replica: &&MemberStatus| {
+        let is_leader = |replica: &&MemberStatus| {
             replica
                 .status()
                 .is_some_and(|status| status.role() == Role::Leader)
         };
         self.replicas
             .iter()
-            .filter(leads)
+            .filter(is_leader)
             .max_by_key(|replica| replica.term())
     }
 
@@ -88,8 +88,8 @@ impl ClusterStatus {
         (self.supporter_count(leader) >= self.majority()).then_some(leader)
     }
 
-    /// Counts the voters that support this leader: itself, those with a liveness connection to it (`linked`),
-    /// and those that report it as their leader.
+    /// Counts the leader itself, the voters with a liveness connection to it (`linked`), and the voters that
+    /// report it as their leader.
     fn supporter_count(&self, leader: &MemberStatus) -> usize {
         let peers = leader.status().map_or(&[][..], |status| &status.peers);
         let linked = |node_id| peers.iter().any(|peer| peer.node_id == node_id && peer.linked);
@@ -123,7 +123,7 @@ impl ClusterStatus {
         self.voters().filter(is_working).count()
     }
 
-    /// The leader according to the replicas that responded, in the highest term.
+    /// Of the leaders that the responding replicas report, the one with the highest term.
     pub fn reported_leader(&self) -> Option<&v1::LeaderHint> {
         let topologies = self.statuses().filter_map(|status| status.topology.as_ref());
         let hints = topologies.filter_map(|topology| topology.leader.as_ref());
@@ -146,8 +146,8 @@ impl ClusterStatus {
         found.map_or_else(|| format!("node {node_id}"), MemberStatus::name)
     }
 
-    /// The last leader change. Prefers the leader's own record, which has the timings of the election's
-    /// phases, to the newest record of any replica.
+    /// The last leader change: the leader's own record, which has the timings of the election's phases, or
+    /// else the newest record of any replica.
     pub fn last_change(&self) -> Option<&LeaderChange> {
         let leader = self.claimed_leader().and_then(MemberStatus::status);
         let own = leader.and_then(|status| status.last_leader_change.as_ref());
@@ -294,23 +294,23 @@ mod tests {
         if let Ok(status) = &mut deposed.answer {
             status.topology.as_mut().unwrap().term = 6;
         }
-        let both = cluster(vec![
+        let two_leaders = cluster(vec![
             deposed,
             replica(2, Role::Leader, 9, 1),
             unreachable_member(3, ""),
         ]);
         assert_eq!(
-            both.claimed_leader().map(MemberStatus::name).as_deref(),
+            two_leaders.claimed_leader().map(MemberStatus::name).as_deref(),
             Some("b")
         );
-        let none = cluster(vec![
+        let no_leader = cluster(vec![
             replica(1, Role::Follower, 9, 1),
             unreachable_member(2, "refused"),
         ]);
-        assert!(none.claimed_leader().is_none());
-        assert_eq!(none.reported_leader().map(|hint| hint.node_id), Some(2));
-        assert_eq!(none.name_of(2), "b");
-        assert_eq!(none.name_of(9), "node 9");
+        assert!(no_leader.claimed_leader().is_none());
+        assert_eq!(no_leader.reported_leader().map(|hint| hint.node_id), Some(2));
+        assert_eq!(no_leader.name_of(2), "b");
+        assert_eq!(no_leader.name_of(9), "node 9");
     }
 
     #[test]
@@ -331,7 +331,7 @@ mod tests {
         };
         let cases = [
             (
-                "linked to one follower",
+                "the leader is connected to one follower",
                 vec![unreachable_member(1, ""), leader(true), unreachable_member(3, "")],
                 true,
             ),
@@ -454,12 +454,12 @@ mod tests {
         if let Ok(status) = &mut other.answer {
             status.last_leader_change.as_mut().unwrap().took_us = 1;
         }
-        let mut leaderless = cluster(vec![other, replica(2, Role::Leader, 9, 1)]);
-        assert_eq!(leaderless.last_change().map(|change| change.took_us), Some(9_149));
-        leaderless.replicas.pop();
-        assert_eq!(leaderless.last_change().map(|change| change.took_us), Some(1));
-        leaderless.replicas.clear();
-        assert!(leaderless.last_change().is_none());
-        assert_eq!(leaderless.cluster_id(), "");
+        let mut combined = cluster(vec![other, replica(2, Role::Leader, 9, 1)]);
+        assert_eq!(combined.last_change().map(|change| change.took_us), Some(9_149));
+        combined.replicas.pop();
+        assert_eq!(combined.last_change().map(|change| change.took_us), Some(1));
+        combined.replicas.clear();
+        assert!(combined.last_change().is_none());
+        assert_eq!(combined.cluster_id(), "");
     }
 }

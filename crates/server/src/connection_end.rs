@@ -1,8 +1,8 @@
 //! Classifies how a client's connection ended: closed by the client, timed out, or closed by the server.
 //!
-//! An end of file or a reset is attributed to the client (`Ended::Broken`) only if the server was not
-//! shutting the connection down and saw no protocol error (`Ended::Closed`). A ping timeout is
-//! `Ended::Silent`.
+//! `Ended::Broken` means that the client closed or reset the connection, and `Ended::Silent` that it timed
+//! out. `Ended::Closed` means that the server closed it, at shutdown or after an error; this takes
+//! precedence.
 
 use std::error::Error as _;
 use std::io;
@@ -125,7 +125,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Observed<S> {
-    fn recorded<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn record_if_error<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(error)) = &polled {
             self.recorder.record_error(error);
         }
@@ -136,17 +136,17 @@ impl<S: AsyncWrite + Unpin> Observed<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.recorded(polled)
+        self.record_if_error(polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
-        self.recorded(polled)
+        self.record_if_error(polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.recorded(polled)
+        self.record_if_error(polled)
     }
 
     fn poll_write_vectored(
@@ -155,7 +155,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
-        self.recorded(polled)
+        self.record_if_error(polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -191,15 +191,15 @@ mod tests {
 
     #[tokio::test]
     async fn end_of_file_is_recorded_and_other_reads_are_not() {
-        let (near, mut far) = duplex(64);
-        let (mut near, recorder) = Observed::new(near);
-        far.write_all(b"bytes").await.expect("written");
+        let (server, mut client) = duplex(64);
+        let (mut server, recorder) = Observed::new(server);
+        client.write_all(b"bytes").await.expect("written");
         let mut bytes = [0; 5];
-        near.read_exact(&mut bytes).await.expect("read");
-        near.read_exact(&mut []).await.expect("nothing to read");
+        server.read_exact(&mut bytes).await.expect("read");
+        server.read_exact(&mut []).await.expect("nothing to read");
         assert_eq!(recorder.end(), None);
-        drop(far);
-        assert_eq!(near.read(&mut bytes).await.expect("the end"), 0);
+        drop(client);
+        assert_eq!(server.read(&mut bytes).await.expect("end of file"), 0);
         assert_eq!(recorder.end(), Some(TransportEnd::Disconnected));
         recorder.record_error(&io::ErrorKind::TimedOut.into());
         assert_eq!(

@@ -1,7 +1,6 @@
 //! gRPC health checking and reflection. A service is `SERVING` while the replica is ready, as in `/readyz`.
 //!
-//! This is not a liveness check: a replica must not be restarted just because it is not ready. Use `/livez`
-//! for that.
+//! Do not use it as a liveness check, which would restart a replica that is merely not ready. Use `/livez`.
 
 use std::time::Duration;
 
@@ -104,13 +103,13 @@ impl Health for ReplicaHealth {
             move |(replica, stopping, last_sent)| async move {
                 loop {
                     // The protocol requires a watch on an unknown service to stay open.
-                    let now = if known {
+                    let current = if known {
                         serving(&replica)
                     } else {
                         ServingStatus::ServiceUnknown
                     };
-                    if last_sent != Some(now) {
-                        return Some((Ok(response(now)), (replica, stopping, Some(now))));
+                    if last_sent != Some(current) {
+                        return Some((Ok(response(current)), (replica, stopping, Some(current))));
                     }
                     tokio::select! {
                         () = sleep(POLL_INTERVAL) => {}

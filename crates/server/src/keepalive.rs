@@ -8,7 +8,7 @@ use crate::limits::{
     KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PING_INTERVAL, PING_INTERVAL_MAX, PING_INTERVAL_PER_TASK,
 };
 
-/// etcd's keepalive settings: a client may be silent for their sum.
+/// etcd's keepalive settings. A client is disconnected after being silent for `interval + timeout`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keepalive {
     interval: Duration,
@@ -32,10 +32,8 @@ impl Keepalive {
 
     /// The idle time before a new connection is pinged, given the replica's number of connections and calls.
     pub(crate) fn ping_after(self, tasks: usize) -> Duration {
-        let for_load = PING_INTERVAL_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-        for_load
-            .clamp(PING_INTERVAL, PING_INTERVAL_MAX)
-            .min(self.interval)
+        let scaled = PING_INTERVAL_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+        scaled.clamp(PING_INTERVAL, PING_INTERVAL_MAX).min(self.interval)
     }
 
     pub(crate) fn monitor<S>(
@@ -49,13 +47,14 @@ impl Keepalive {
         Monitored::new(stream, socket, ping_after, ping_timeout)
     }
 
-    /// A client whose leases expire early when it dies (`needs_prompt_pongs`) gets a short timeout.
+    /// How long a client has to respond to a ping. The timeout is short if `needs_prompt_pongs`, which marks
+    /// a client whose leases are revoked as soon as its connection is found dead.
     fn ping_timeout(self, ping_after: Duration, needs_prompt_pongs: bool) -> Duration {
-        let rest = self.interval + self.timeout - ping_after;
+        let remaining = self.interval + self.timeout - ping_after;
         if needs_prompt_pongs {
-            rest.min(ping_after)
+            remaining.min(ping_after)
         } else {
-            rest
+            remaining
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-/// Client connections; more are closed at once. A low limit on open files allows fewer.
+/// The maximum number of client connections; further ones are closed. A low RLIMIT_NOFILE reduces it.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16_384;
-/// File descriptors that connections must leave for the log, snapshots and peers, or half of the limit if
-/// that is less. The log keeps one file open for every 8 MiB.
+/// File descriptors reserved for the log, snapshots and peers, which client connections cannot use. At most
+/// half of RLIMIT_NOFILE is reserved. The log keeps one file open for every 8 MiB.
 pub const RESERVED_FILES: usize = 1_024;
-/// Concurrent calls and streams on one connection; more are rejected as overloaded.
+/// The maximum number of concurrent calls on one connection; further ones are rejected as overloaded.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// The HTTP/2 flow control window of one stream.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
@@ -18,47 +18,45 @@ pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling
 /// intervals of clients, so that a request rarely races with the close.
 pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
-/// A client of the JSON gateway has this long to send its request, or the first one of a stream.
+/// A client of the JSON gateway has this long to send its request, or the first message of a stream.
 pub const GATEWAY_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The largest response that the gateway converts to JSON, in protobuf bytes.
 pub const GATEWAY_RESPONSE_BYTES_MAX: u32 = 64 << 20;
-/// A larger response is converted on a blocking thread, and needs a share of the gateway's budget.
+/// A response larger than this is converted on a blocking thread, and counts against the budget below.
 pub const GATEWAY_SMALL_RESPONSE_BYTES: u32 = 128 << 10;
-/// The budget for large gateway responses in flight, in protobuf bytes.
+/// The memory budget for all large gateway responses in flight, in protobuf bytes.
 pub const GATEWAY_BUDGET_BYTES: usize = 128 << 20;
-/// The longest wait for that budget.
+/// How long a large response waits for free budget before its call fails.
 pub const GATEWAY_BUDGET_WAIT_MAX: Duration = Duration::from_secs(5);
-/// A client that has been idle this long gets an HTTP/2 ping, which resets a connection that a firewall has
-/// dropped. A client whose leases are tied to its connection must respond within the same duration.
+/// The minimum idle time before a client gets an HTTP/2 ping, which detects dead connections.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// The ping interval per open connection and call, if that adds up to more than [`PING_INTERVAL`]. Otherwise
-/// a follower with thousands of clients would spend most of its time on pings.
+/// Under load, the ping interval is this value times the number of tasks (open connections and calls),
+/// clamped to `PING_INTERVAL..=PING_INTERVAL_MAX`. This bounds the time that a replica spends on pings.
 pub const PING_INTERVAL_PER_TASK: Duration = Duration::from_millis(2);
 /// The upper limit of the ping interval under load.
 pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(20);
-/// A connection gets no GOAWAY before this age, unless the server stops. A client that dials this replica by
-/// name reconnects to it at once, and must not have to do so for every call.
+/// The minimum age of a connection before it gets a GOAWAY, except at shutdown. A replica that has lost its
+/// leader sends GOAWAY to move clients elsewhere. A client that knows only this replica comes straight back,
+/// so this limits how often it reconnects.
 pub const GOAWAY_AGE_MIN: Duration = Duration::from_secs(1);
 /// etcd's default for `--grpc-keepalive-interval`.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 3_600);
 /// etcd's default for `--grpc-keepalive-timeout`.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Connections to the HTTP port; more are closed at once. A low limit on open files allows fewer.
+/// The maximum number of connections to the HTTP (monitoring) port. A low RLIMIT_NOFILE reduces it.
 pub const HTTP_CONNECTIONS_MAX: usize = 256;
 /// A client of the HTTP port has this long to send a request's headers, and may be idle for as long.
 pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a request's headers on the client port, as in etcd.
 pub const CLIENT_HEADER_BYTES_MAX: u32 = (1 << 20) + 4_096;
-/// Header fields of an HTTP/1 request to the client port. hyper allocates space for all of them on each
-/// request.
+/// The maximum number of HTTP/1 header fields on the client port. hyper preallocates them per request.
 pub const CLIENT_HEADERS_MAX: usize = 1_024;
 /// The maximum size of a request's headers on the HTTP port.
 pub const HTTP_HEADER_BYTES_MAX: usize = 16 * 1024;
-/// A connection to the HTTP port is closed at this age, so that a client that never reads its response cannot
-/// hold it.
+/// A connection to the HTTP port is closed at this age, even if its client never reads the response.
 pub const HTTP_CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
-/// The console's document is built at most this often, however many browsers poll.
+/// The status JSON that the web console polls is rebuilt at most this often.
 pub const CONSOLE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Requests that wait for the console's next document; more get 503, which leaves connections for the probes.
+/// The maximum number of requests waiting for that JSON. Others get 503, to keep connections for probes.
 pub const CONSOLE_VIEWERS_MAX: usize = 64;

@@ -98,7 +98,7 @@ mod tests {
     async fn the_protocol_is_detected_and_no_byte_is_lost() {
         let settings = [0_u8, 0, 0, 4, 0, 0, 0, 0, 0];
         let request = [0_u8, 0, 3, 1, 4, 0, 0, 0, 1, 0x83, 0x86, 0x84];
-        let http2 = [&PREFACE[..], &settings[..], &request[..], &b"and more"[..]].concat();
+        let http2 = [&PREFACE[..], &settings[..], &request[..], &b"trailing"[..]].concat();
         let cases: Vec<(&[u8], Option<Protocol>)> = vec![
             (PREFACE, Some(Protocol::Http2)),
             (&http2, Some(Protocol::Http2)),
@@ -113,8 +113,8 @@ mod tests {
             (&[0xff; 4_000], None),
         ];
         for (bytes, want) in cases {
-            for piece in [1, 4_096] {
-                let (mut client, server) = duplex(piece);
+            for chunk_size in [1, 4_096] {
+                let (mut client, server) = duplex(chunk_size);
                 let write = async move { client.write_all(bytes).await };
                 let read = async {
                     let (protocol, mut stream) = detect(Stream::new(server)).await?;

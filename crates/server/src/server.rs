@@ -57,8 +57,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// Drains for five seconds. A call that takes longer is waiting for a leader, and may as well be retried
-    /// elsewhere.
+    /// Drains for five seconds. A slower call is waiting for a leader, and can be retried elsewhere.
     fn default() -> Self {
         Self {
             runtime: None,
@@ -71,8 +70,7 @@ impl Default for Options {
 /// The shutdown signals and the task tracker that the server shares with its services.
 #[derive(Debug, Clone, Default)]
 pub struct Lifecycle {
-    /// Cancelled at shutdown or after a fault. Streams must then end, so that their clients move to another
-    /// replica.
+    /// Cancelled at shutdown or after a fatal error. Streams must then end, so that clients go elsewhere.
     pub stopping: CancellationToken,
     /// Cancelled after the drain, to abort all tasks that are still running.
     pub abort: CancellationToken,
@@ -210,8 +208,7 @@ impl Drop for Server {
     }
 }
 
-/// Ends all streams when a fault stops the replica, so that clients move to another one. Status requests are
-/// still served.
+/// Ends all streams after a fatal error, so that clients go elsewhere. Status requests are still served.
 async fn end_on_fault(replica: Replica, stopping: CancellationToken) {
     let mut fault = replica.fault();
     tokio::select! {
@@ -282,9 +279,8 @@ impl Connections {
         }
     }
 
-    /// Runs a connection until it ends. Shuts it down gracefully when the server drains or a service asks the
-    /// client to reconnect. Returns the connection's result and whether it was shut down, or `None` if it was
-    /// aborted.
+    /// Runs a connection to its end, shutting it down gracefully on a drain or a requested GOAWAY. Returns
+    /// its result and whether it was shut down, or `None` if it was aborted.
     async fn run<C: Future>(
         &self,
         mut connection: Pin<Box<C>>,
@@ -313,7 +309,8 @@ impl Connections {
         builder
             .timer(TokioTimer::new())
             .auto_date_header(false)
-            // Above our own limit, so that a call beyond that is rejected and does not wait in the client.
+            // Set above `streams_max`, so that an excess call gets an error instead of queueing in the
+            // client.
             .max_concurrent_streams(2 * self.streams_max)
             // With the default of 20, a busy replica would close a connection whose clients cancel many calls
             // to move to a new leader, and break all the sessions on it.
@@ -394,7 +391,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_http1_body_is_held_until_it_is_sent() {
+    async fn an_http1_body_is_not_dropped_until_it_is_sent() {
         use axum::body::{Body, Bytes};
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -87,13 +87,13 @@ pub fn status(status: &Status) -> v1::StatusResponse {
         revision: status.revision.0,
         feature_level: status.feature_level,
         state_digest: status.digest.to_be_bytes().to_vec(),
-        collections: saturating(status.collections),
-        partitions: saturating(status.partitions),
-        sessions: saturating(status.sessions),
-        watchers: saturating(status.watchers),
+        collections: clamp_u32(status.collections),
+        partitions: clamp_u32(status.partitions),
+        sessions: clamp_u32(status.sessions),
+        watchers: clamp_u32(status.watchers),
         profile: status.profile.to_string(),
-        heartbeat_ms: saturating(status.timing.heartbeat.as_millis()),
-        election_timeout_ms: saturating(status.timing.election_min.as_millis()),
+        heartbeat_ms: clamp_u32(status.timing.heartbeat.as_millis()),
+        election_timeout_ms: clamp_u32(status.timing.election_min.as_millis()),
         flush_p50_us: micros(status.flush_p50),
         flush_p99_us: micros(status.flush_p99),
         peers: status.peers.iter().map(peer).collect(),
@@ -158,7 +158,7 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn saturating(count: impl TryInto<u32>) -> u32 {
+fn clamp_u32(count: impl TryInto<u32>) -> u32 {
     count.try_into().unwrap_or(u32::MAX)
 }
 
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn forming_replica_has_an_empty_topology() {
+    fn bootstrapping_replica_has_an_empty_topology() {
         let forming = Status {
             cluster: None,
             node: None,

@@ -46,7 +46,7 @@ pub(crate) struct ConnectionService {
     pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
     pub(crate) certificate_name: Option<CertificateName>,
-    /// The same as [`Executor::open`].
+    /// The open streams of this connection, shared with its [`Executor`].
     pub(crate) open: TaskTracker,
     pub(crate) streams_max: usize,
 }

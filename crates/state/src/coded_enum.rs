@@ -1,7 +1,7 @@
 //! Defines enums that have a stable number and a message for each variant.
 
-/// Defines an enum with a number and a message for each variant. The number is stored in cached results,
-/// which are replicated state. The message may change between releases.
+/// Defines an enum with a number and a message for each variant. The number must never change, because
+/// replicas store it in the results that they cache for retried requests. The message may change.
 #[macro_export]
 macro_rules! codes {
     (

@@ -31,7 +31,7 @@ pub enum Inconsistency {
         /// The name of the value.
         what: &'static str,
     },
-    /// An id or an epoch is above the counter that allocates them.
+    /// An id or an epoch (a fencing token) is above the counter that allocates them.
     #[error("the id or epoch {number} was never allocated")]
     Counter {
         /// The id or epoch.

@@ -26,7 +26,7 @@ pub use keyspace::row::{Change, ChangeSet, KeyspaceTag, Row, RowRef, RowWrite, W
 pub use keyspace::storage::{Put, RowStorage, ScannedKey, SharedRows};
 pub use page::{Page, PageRequest};
 pub use parameter::{
-    InvalidParameter, ParameterRule, REJECTED_NAME_BYTES_MAX, ShapeRule, check_count, check_length,
+    InvalidParameter, ParameterRule, REJECTED_NAME_BYTES_MAX, ValueRule, check_count, check_length,
     check_range, truncated,
 };
 pub use table::{DECODES, FixedKey, Key, ScopedName, Table, TableTag, Value};

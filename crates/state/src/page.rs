@@ -7,16 +7,15 @@
 use quorate_types::limits::{NAME_BYTES_MAX, PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX, PAGE_SCANNED_MAX};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::parameter::{InvalidParameter, ShapeRule, check_range};
+use crate::parameter::{InvalidParameter, ValueRule, check_range};
 use crate::table::{Key, Table, Value};
 use crate::txn::Rows;
 
 /// The first byte of a token. A new layout needs a new version.
 const TOKEN_VERSION: u8 = 1;
-/// Bytes of the checksum in a token.
-const CHECK_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 /// The maximum length of a token: the version, the checksum and the longest key, in hexadecimal digits.
-const TOKEN_CHARS_MAX: usize = 2 * (1 + CHECK_BYTES + 1 + 8 + NAME_BYTES_MAX);
+const TOKEN_CHARS_MAX: usize = 2 * (1 + CHECKSUM_BYTES + 1 + 8 + NAME_BYTES_MAX);
 
 /// Selects a page of a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,7 +56,7 @@ impl PageRequest {
         }
         let key = decode(&self.token).filter(|key| key.starts_with(prefix));
         key.map(Some)
-            .ok_or_else(|| InvalidParameter::shape("page.token", ShapeRule::Token))
+            .ok_or_else(|| InvalidParameter::breaks("page.token", ValueRule::BadToken))
     }
 
     /// Builds a page from `found`, which must start after the key that [`Self::after`] returned.
@@ -112,7 +111,7 @@ impl PageRequest {
     }
 }
 
-fn checksum(key: &[u8]) -> [u8; CHECK_BYTES] {
+fn checksum(key: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let [a, b, c, d, ..] = xxh3_64(key).to_be_bytes();
     [a, b, c, d]
 }
@@ -145,7 +144,7 @@ fn decode(token: &str) -> Option<Vec<u8>> {
         .collect();
     let bytes = bytes?;
     let (&version, rest) = bytes.split_first()?;
-    let (check, key) = rest.split_first_chunk::<CHECK_BYTES>()?;
+    let (check, key) = rest.split_first_chunk::<CHECKSUM_BYTES>()?;
     (version == TOKEN_VERSION && *check == checksum(key)).then(|| key.to_vec())
 }
 
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn sparse_filtered_page_ends_early() {
+    fn a_filtered_page_ends_early_at_the_scan_limit() {
         let key = |number: u32| format!("t{number:08}").into_bytes();
         let rows = 2 * PAGE_SCANNED_MAX as u32 + 5;
         let mut request = PageRequest::default();
@@ -205,7 +204,7 @@ mod tests {
         assert_eq!(page(0, "", &names).expect("a page").items.len(), 100);
         assert_eq!(page(1000, "", &names).expect("a page").items.len(), 1000);
         for rows in [1001, u32::MAX] {
-            let rejection = page(rows, "", &names).expect_err("too many");
+            let rejection = page(rows, "", &names).expect_err("too many rows");
             assert_eq!(
                 rejection.to_string(),
                 "the parameter page.rows must be from 0 to 1000"
@@ -236,7 +235,7 @@ mod tests {
         ];
         for token in tokens {
             let rejection = page(1, token, &["a"]).expect_err(token);
-            let want = InvalidParameter::shape("page.token", ShapeRule::Token);
+            let want = InvalidParameter::breaks("page.token", ValueRule::BadToken);
             assert_eq!(rejection, want, "{token}");
         }
     }

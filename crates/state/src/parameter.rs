@@ -1,8 +1,8 @@
-//! The rejection of a request parameter, which any command or read can return.
+//! The error for an invalid request parameter, which any command or read can return.
 
 use quorate_types::limits::NAME_BYTES_MAX;
 
-/// Why a parameter is invalid.
+/// The validation rule that a parameter violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParameterRule {
     /// A number out of range.
@@ -22,28 +22,30 @@ pub enum ParameterRule {
         /// The maximum number of entries.
         max: u64,
     },
-    /// A rule without a numeric bound.
-    Shape(ShapeRule),
+    /// Any other rule about the parameter's value.
+    Value(ValueRule),
 }
 
 codes! {
-    /// A parameter rule without a numeric bound.
-    ShapeRule {
+    /// How a value is invalid. Each message follows the parameter's name. A role is a named leader election
+    /// among external processes: its holder is the winner, and its standbys are the other candidates.
+    ValueRule {
         Empty = 1 => "is empty",
-        Characters = 2 => "may contain only visible ASCII characters, no spaces",
-        Address = 3 => "is not host:port",
+        NotVisibleAscii = 2 => "may contain only visible ASCII characters, no spaces",
+        NotHostPort = 3 => "is not host:port",
         SetAndRemoved = 4 => "is both set and removed; do one of them",
-        Boolean = 5 => "is neither true nor false",
-        Integer = 6 => "is not a whole number in range",
+        NotBoolean = 5 => "is neither true nor false",
+        NotInteger = 6 => "is not a whole number in range",
         OnlyWithPartitionKey = 7 => "needs a schema with a partition key",
         Unchanged = 8 => "is the same as the current name",
-        Token = 9 => "is not a page token of this listing; start again without one",
-        AboveSequence = 10 => "is greater than the request's own sequence",
-        NotTogether = 20 => "are not all in the same partition and shard",
-        MoreRows = 21 => "have more rows than the inputs",
-        NeverGiven = 22 => "was never allocated; allocate ids first",
-        NamedTwice = 23 => "are named twice",
-        RoleCharacters = 30 => "may contain only letters, digits and the characters ._:/@-",
+        BadToken = 9 => "is not a page token of this listing; start again without one",
+        /// The lowest sequence number that the client may still retry is too high:
+        AboveOwnSequence = 10 => "is greater than the request's own sequence",
+        MixedPartitionOrShard = 20 => "are not all in the same partition and shard",
+        CompactionAddsRows = 21 => "have more rows than the inputs",
+        IdNotAllocated = 22 => "was never allocated; allocate ids first",
+        Duplicate = 23 => "are named twice",
+        BadRoleName = 30 => "may contain only letters, digits and the characters ._:/@-",
         UnknownRole = 31 => "names no role that has candidates",
         VacantRole = 32 => "names a role that has no holder",
         NoStandby = 33 => "names a role that has no eligible standby",
@@ -57,7 +59,7 @@ impl std::fmt::Display for ParameterRule {
             Self::Range { min, max } => write!(f, "must be from {min} to {max}"),
             Self::TooLong { max } => write!(f, "is longer than {max} bytes"),
             Self::TooMany { max } => write!(f, "has more than {max} entries"),
-            Self::Shape(rule) => rule.fmt(f),
+            Self::Value(rule) => rule.fmt(f),
         }
     }
 }
@@ -87,9 +89,9 @@ impl InvalidParameter {
         Self { parameter, rule }
     }
 
-    /// Like [`Self::new`], for a rule without a numeric bound.
-    pub fn shape(parameter: impl AsRef<str>, rule: ShapeRule) -> Self {
-        Self::new(parameter, ParameterRule::Shape(rule))
+    /// Like [`Self::new`], for a [`ValueRule`].
+    pub fn breaks(parameter: impl AsRef<str>, rule: ValueRule) -> Self {
+        Self::new(parameter, ParameterRule::Value(rule))
     }
 }
 

@@ -67,7 +67,7 @@ macro_rules! stored_required {
     };
 }
 
-/// A struct stored as a message: `Type <=> Message { same, names; stored_name: field }`.
+/// A struct stored as a message: `Type <=> Message { same_name, ..; stored_name: field }`.
 #[macro_export]
 macro_rules! stored_struct {
     ($($type:ident <=> $module:ident::$message:ident { $($same:ident),* $(; $($name:ident: $field:ident),+)? })+) => {$(

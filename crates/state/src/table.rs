@@ -4,8 +4,7 @@
 //! components, so the keys with a common prefix are contiguous. Each table is a private constant of the file
 //! that uses it. Only the tags are listed here, so that no two tables share one.
 //!
-//! A stored row always decodes: rows are written here or checked by the audit when a snapshot is
-//! restored.
+//! A stored row always decodes: it was either written here, or validated when a snapshot was restored.
 
 use std::marker::PhantomData;
 
@@ -14,7 +13,7 @@ use bytes::Bytes;
 use crate::keyspace::storage::ScannedKey;
 use crate::txn::{Rows, Txn};
 
-/// The tables of the meta keyspace. The number is part of every key, and must never be reused.
+/// The tables of the metadata keyspace. The number is part of every key, and must never be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are self-explanatory.
 pub enum TableTag {
@@ -171,8 +170,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         out
     }
 
-    /// Decodes a row from its full key and value. Returns `None` if it is corrupt or belongs to another
-    /// table.
+    /// Decodes a row from its full key and value. Returns `None` if it is corrupt or of another table.
     pub fn decode(&self, key: &[u8], value: &[u8]) -> Option<V> {
         let (&tag, rest) = key.split_first()?;
         if tag != self.tag as u8 {
@@ -334,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_keep_the_order_of_their_parts() {
+    fn encoded_keys_sort_by_their_components() {
         type Name = ScopedName<u64>;
         let key = |id: u64, name: &str| {
             let mut out = Vec::new();

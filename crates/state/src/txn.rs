@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_epochs_rise_and_are_lost_with_the_transaction() {
+    fn ids_and_epochs_increase_and_a_dropped_transaction_does_not_consume_ids() {
         let mut state = Metadata::default();
         state.counters.last_id = 41;
         let mut txn = state.begin(());

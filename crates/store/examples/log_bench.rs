@@ -19,10 +19,10 @@ use tokio::time::Instant;
 
 const PAYLOAD_BYTES: usize = 256;
 const REPETITIONS: usize = 5;
-const SINGLES: usize = 1000;
+const SINGLE_APPENDS: usize = 1000;
 const BATCHES: usize = 200;
 const BATCH: u64 = 64;
-const PIPELINED: u64 = 20_000;
+const PIPELINED_APPENDS: u64 = 20_000;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() {
@@ -39,9 +39,9 @@ async fn main() {
     let bare = File::create(dir.path().join("bare")).unwrap();
     let (mut next_index, mut figures) = (0, Vec::new());
     for _ in 0..REPETITIONS {
-        let bare_single = bare_loop(&bare, PAYLOAD_BYTES, SINGLES);
+        let bare_single = time_raw_writes(&bare, PAYLOAD_BYTES, SINGLE_APPENDS);
         let single = singles(&store, &mut next_index).await;
-        let bare_64 = bare_loop(&bare, PAYLOAD_BYTES * 64, BATCHES);
+        let bare_64 = time_raw_writes(&bare, PAYLOAD_BYTES * 64, BATCHES);
         let batches = batches(&store, &mut next_index).await;
         let pipelined = pipelined(&store, &mut next_index).await;
         figures.push([bare_single, single, bare_64, batches, pipelined]);
@@ -74,7 +74,7 @@ async fn main() {
 struct Figures {
     p50_us: f64,
     p99_us: f64,
-    /// Operations, not records.
+    /// Writes per second. One write may contain several records.
     per_second: f64,
 }
 
@@ -94,7 +94,7 @@ fn median_of(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-fn bare_loop(mut file: &File, bytes: usize, count: usize) -> Figures {
+fn time_raw_writes(mut file: &File, bytes: usize, count: usize) -> Figures {
     let data = vec![7; bytes];
     let began = Instant::now();
     let times = (0..count).map(|_| {
@@ -134,14 +134,14 @@ async fn append(store: &Arc<dyn Store>, entries: Vec<Entry>) {
 }
 
 async fn singles(store: &Arc<dyn Store>, next_index: &mut u64) -> Figures {
-    timed(store, next_index, 1, SINGLES).await
+    time_appends(store, next_index, 1, SINGLE_APPENDS).await
 }
 
 async fn batches(store: &Arc<dyn Store>, next_index: &mut u64) -> Figures {
-    timed(store, next_index, BATCH, BATCHES).await
+    time_appends(store, next_index, BATCH, BATCHES).await
 }
 
-async fn timed(store: &Arc<dyn Store>, next_index: &mut u64, size: u64, count: usize) -> Figures {
+async fn time_appends(store: &Arc<dyn Store>, next_index: &mut u64, size: u64, count: usize) -> Figures {
     let mut times = Vec::with_capacity(count);
     let total = Instant::now();
     for _ in 0..count {
@@ -158,7 +158,7 @@ async fn pipelined(store: &Arc<dyn Store>, next_index: &mut u64) -> Figures {
     let in_flight = Arc::new(Semaphore::new(64));
     let times = Arc::new(std::sync::Mutex::new(Vec::new()));
     let total = Instant::now();
-    for _ in 0..PIPELINED {
+    for _ in 0..PIPELINED_APPENDS {
         let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
         let (times, began) = (Arc::clone(&times), Instant::now());
         let done = move |result: Result<(), _>| {

@@ -1,7 +1,7 @@
 //! The identity of a data directory, and the human-readable `IDENTITY` file that stores it.
 //!
-//! The file also has the directory's format, its incarnation (a random id from the first opening) and the
-//! boot count, so that sled holds only a copy of them. Its last line is a checksum of all other lines.
+//! The file also has the directory's format, its incarnation (a random id chosen when it is first opened) and
+//! the boot count. The sled database keeps a copy. The last line is a checksum of all other lines.
 
 use std::fmt;
 
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_pinned() {
+    fn encoding_matches_the_golden_text() {
         let want = "# Written by quorate: names this data directory. Do not edit.\nformat 1\n\
                     incarnation 00000000000000000000000000000007\n\
                     cluster 000000000000000000000000000000c1\nnode 3\nname quorate-0\nboots 12\ncrc32 5a657f91\n";

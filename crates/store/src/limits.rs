@@ -11,5 +11,5 @@ pub const MEMBERSHIP_BYTES_MAX: usize = 48 * 1024;
 pub const MEMBERSHIPS_KEPT: usize = 32;
 /// Queued bytes at which [`Store::room`](crate::Store::room), the log's backpressure, makes callers wait.
 pub const QUEUE_BYTES_SOFT: usize = 64 * 1024 * 1024;
-/// The hard limit on queued bytes. A caller that ignores `room` and exceeds it stops the store.
+/// The hard limit on queued bytes. Exceeding it, by ignoring the backpressure, stops the store.
 pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;

@@ -87,8 +87,7 @@ pub(crate) struct LogQueue {
     fault: watch::Sender<Option<Arc<StoreFault>>>,
 }
 
-/// Returns the callback unchanged, unless a test has injected the bug that acknowledges the write before it
-/// is durable.
+/// Returns the callback unchanged, unless a test injects the bug of acknowledging before the fsync.
 fn maybe_sabotaged(done: Done) -> Done {
     quorate_types::sabotage!(AckBeforeFsync => {
         done(Ok(()));
@@ -124,7 +123,7 @@ impl LogQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks a write against the view and queues it.
+    /// Checks a write against the in-memory view of the log, and queues it.
     pub(crate) fn submit(
         &self,
         done: Done,
@@ -179,8 +178,7 @@ impl LogQueue {
         self.lock().view.state()
     }
 
-    /// Returns entries from the in-memory tail, or queues a disk read and returns the receiver for its
-    /// result.
+    /// Returns entries from the in-memory tail, or the receiver of a queued disk read as the inner `Err`.
     #[expect(clippy::type_complexity, reason = "either the entries or a receiver for them")]
     pub(crate) fn read(
         &self,
@@ -313,8 +311,7 @@ impl LogQueue {
         self.stop(StoreError::Closed);
     }
 
-    /// Stops the store with `error`, unless it has already stopped. Fails queued jobs with the first error,
-    /// and returns that.
+    /// Stops the store and fails all queued jobs. Returns `error`, or the earlier error if already stopped.
     fn stop(&self, error: StoreError) -> StoreError {
         let mut state = self.lock();
         let error = state.stopped.get_or_insert(error).clone();
@@ -326,8 +323,7 @@ impl LogQueue {
         error
     }
 
-    /// Simulates a crash: stops without calling any callback. Returns the queued jobs and the unwritten
-    /// commit position.
+    /// Simulates a crash: stops without any callback. Returns the queued jobs and unwritten commit position.
     pub(crate) fn abandon(&self) -> (VecDeque<Job>, Option<Position>) {
         let mut state = self.lock();
         state.stopped.get_or_insert(StoreError::Closed);
@@ -394,8 +390,7 @@ impl State {
             }
             batch.jobs.push(job);
         }
-        // The commit position may refer to an entry that is still queued, and that entry must be written
-        // first.
+        // Write the commit position only once the queue is empty: it may refer to a queued entry.
         if self.queue.is_empty() && batch.has_writes() {
             batch.committed = self.committed.take();
         }
@@ -421,7 +416,6 @@ fn fail_jobs(jobs: impl IntoIterator<Item = Job>, error: &StoreError) {
     for job in jobs {
         match job {
             Job::Write(request) => (request.done)(Err(error.clone())),
-            // The reader may have stopped waiting.
             Job::Read(request) => drop(request.respond.map(|respond| respond.send(Err(error.clone())))),
         }
     }

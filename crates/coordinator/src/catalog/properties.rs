@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_state::{ShapeRule, check_count, check_length};
+use quorate_state::{ValueRule, check_count, check_length};
 use quorate_types::limits::{
     DESCRIPTION_BYTES_MAX, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX, PROPERTY_VALUE_BYTES_MAX,
 };
@@ -24,7 +24,7 @@ pub(crate) fn check(parameter: &str, properties: &Properties) -> Result<(), Reje
     check_count(parameter, properties.len(), PROPERTIES_MAX)?;
     for (key, value) in properties {
         if key.is_empty() {
-            return Err(Rejection::shape(parameter, ShapeRule::Empty));
+            return Err(Rejection::invalid(parameter, ValueRule::Empty));
         }
         check_length(parameter, key.len(), PROPERTY_KEY_BYTES_MAX)?;
         check_length(
@@ -33,14 +33,14 @@ pub(crate) fn check(parameter: &str, properties: &Properties) -> Result<(), Reje
             PROPERTY_VALUE_BYTES_MAX,
         )?;
         let broken = if key == TTL_SECONDS {
-            (!is_ttl(value)).then_some(ShapeRule::Integer)
+            (!is_ttl(value)).then_some(ValueRule::NotInteger)
         } else if BOOLEANS.contains(&key.as_str()) {
-            parse_bool(value).is_none().then_some(ShapeRule::Boolean)
+            parse_bool(value).is_none().then_some(ValueRule::NotBoolean)
         } else {
             None
         };
         if let Some(rule) = broken {
-            return Err(Rejection::shape(format!("{parameter}.{key}"), rule));
+            return Err(Rejection::invalid(format!("{parameter}.{key}"), rule));
         }
     }
     Ok(())
@@ -58,7 +58,7 @@ pub(crate) fn check_collection(
         .and_then(|value| parse_bool(value));
     if isolated == Some(true) && !has_partition_key {
         let parameter = format!("{parameter}.{PARTITION_KEY_ISOLATION}");
-        return Err(Rejection::shape(parameter, ShapeRule::OnlyWithPartitionKey));
+        return Err(Rejection::invalid(parameter, ValueRule::OnlyWithPartitionKey));
     }
     Ok(())
 }
@@ -73,9 +73,9 @@ pub(crate) fn merge(
     let mut merged = properties.clone();
     for key in remove {
         if set.contains_key(key) {
-            return Err(Rejection::shape(
+            return Err(Rejection::invalid(
                 format!("remove.{key}"),
-                ShapeRule::SetAndRemoved,
+                ValueRule::SetAndRemoved,
             ));
         }
         merged.remove(key);
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(merged, properties(&[("b", "3"), ("c", "4")]));
         assert_eq!(
             merge(&old, &set, &["b".into()]),
-            Err(Rejection::shape("remove.b", ShapeRule::SetAndRemoved))
+            Err(Rejection::invalid("remove.b", ValueRule::SetAndRemoved))
         );
     }
 }

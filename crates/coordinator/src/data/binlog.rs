@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_format::v1;
-use quorate_state::{ShapeRule, check_count, codes, stored_with};
+use quorate_state::{ValueRule, check_count, codes, stored_with};
 use quorate_types::limits::{BINLOG_FIELDS_MAX, BINLOGS_PER_SAVE_MAX};
 
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -83,11 +83,11 @@ pub(crate) fn check(parameter: &str, binlogs: &[Binlog]) -> Result<(), Rejection
     check_count(parameter, binlogs.len(), BINLOGS_PER_SAVE_MAX)?;
     let ids: BTreeSet<_> = binlogs.iter().map(|binlog| binlog.id).collect();
     if ids.len() < binlogs.len() {
-        return Err(Rejection::shape(parameter, ShapeRule::NamedTwice));
+        return Err(Rejection::invalid(parameter, ValueRule::Duplicate));
     }
     for binlog in binlogs {
         if binlog.id == 0 {
-            return Err(Rejection::shape(format!("{parameter}.id"), ShapeRule::Empty));
+            return Err(Rejection::invalid(format!("{parameter}.id"), ValueRule::Empty));
         }
         check_count(
             &format!("{parameter}.files"),

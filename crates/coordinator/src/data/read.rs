@@ -3,7 +3,7 @@
 //! A page of a listing scans a bounded number of segments, so a filter that matches few of a million segments
 //! is not slow. A query for open (not yet flushed) segments visits no others.
 
-use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule, truncated};
+use quorate_state::{FixedKey, Page, PageRequest, Rows, ValueRule, truncated};
 use quorate_types::LogTime;
 
 use super::checkpoint::{self, CHECKPOINTS, Checkpoint};
@@ -89,7 +89,7 @@ fn resume_key<K: FixedKey>(page: &PageRequest, prefix: &[u8]) -> Result<Option<K
     };
     let read = K::read(&key[1..]).map(|(key, _)| key);
     read.map(Some)
-        .ok_or_else(|| Rejection::shape("page.token", ShapeRule::Token))
+        .ok_or_else(|| Rejection::invalid("page.token", ValueRule::BadToken))
 }
 
 pub(crate) fn list(

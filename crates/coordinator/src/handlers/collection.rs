@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use quorate_state::{ShapeRule, check_range, truncated};
+use quorate_state::{ValueRule, check_range, truncated};
 use quorate_types::limits::{
     COLLECTIONS_MAX, GENERAL_CAPACITY_MAX, PARTITIONS_PER_COLLECTION_MAX, PARTITIONS_WITH_KEY_DEFAULT,
     SHARDS_MAX,
@@ -42,7 +42,7 @@ impl Sizes {
         } else if command.partitions == 0 {
             1
         } else {
-            return Err(Rejection::shape("partitions", ShapeRule::OnlyWithPartitionKey));
+            return Err(Rejection::invalid("partitions", ValueRule::OnlyWithPartitionKey));
         };
         Ok(Self {
             shards: in_range("shards", command.shards, 1, SHARDS_MAX)?,
@@ -182,7 +182,7 @@ pub(crate) fn rename(txn: &mut Txn<'_>, command: &RenameCollection) -> Result<Re
     };
     name::check(NameKind::Collection, new_name)?;
     if (name, database) == (new_name, new_database) {
-        return Err(Rejection::shape("new_name", ShapeRule::Unchanged));
+        return Err(Rejection::invalid("new_name", ValueRule::Unchanged));
     }
     let new_database_id = database::find(txn, new_database)?;
     let mut collection = collection::by_own_name(txn, database, name)?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_state::{ShapeRule, check_count};
+use quorate_state::{ValueRule, check_count};
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
 use super::segment_event;
@@ -40,7 +40,7 @@ pub(crate) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Resul
             .sum::<u128>()
     };
     if rows(&outputs) > rows(&inputs) {
-        return Err(Rejection::shape("outputs", ShapeRule::MoreRows));
+        return Err(Rejection::invalid("outputs", ValueRule::CompactionAddsRows));
     }
 
     for input in &inputs {
@@ -61,14 +61,14 @@ fn check(command: &CompleteCompaction) -> Result<(), Rejection> {
     check_count("inputs", command.inputs.len(), SEGMENTS_PER_COMMAND_MAX)?;
     check_count("outputs", command.outputs.len(), SEGMENTS_PER_COMMAND_MAX)?;
     if command.inputs.is_empty() {
-        return Err(Rejection::shape("inputs", ShapeRule::Empty));
+        return Err(Rejection::invalid("inputs", ValueRule::Empty));
     }
     let inputs = command.inputs.iter().map(|(id, _)| *id);
     let all: BTreeSet<_> = inputs
         .chain(command.outputs.iter().map(|output| output.id))
         .collect();
     if all.len() < command.inputs.len() + command.outputs.len() {
-        return Err(Rejection::shape("outputs", ShapeRule::NamedTwice));
+        return Err(Rejection::invalid("outputs", ValueRule::Duplicate));
     }
     for output in &command.outputs {
         binlog::check("outputs.binlogs", &output.binlogs)?;
@@ -105,7 +105,7 @@ fn checked_inputs(txn: &Txn<'_>, command: &CompleteCompaction) -> Result<Vec<Seg
             .first()
             .is_some_and(|first| location(first) != location(&input))
         {
-            return Err(Rejection::shape("inputs", ShapeRule::NotTogether));
+            return Err(Rejection::invalid("inputs", ValueRule::MixedPartitionOrShard));
         }
         inputs.push(input);
     }
@@ -120,7 +120,7 @@ fn build_output(
 ) -> Result<Segment, Rejection> {
     let (collection, id) = (command.collection, output.id);
     if id.0 == 0 || id.0 > txn.counters.last_id {
-        return Err(Rejection::shape("outputs.id", ShapeRule::NeverGiven));
+        return Err(Rejection::invalid("outputs.id", ValueRule::IdNotAllocated));
     }
     if segment::get(txn, collection, id).is_some() {
         return Err(Rejection::SegmentExists { segment: id });

@@ -1,6 +1,6 @@
 //! Opens, closes and expires worker sessions.
 
-use quorate_state::{ShapeRule, check_count, check_length, check_range, feature};
+use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::check_address;
 use quorate_types::limits::{
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_BEFORE_LEVEL_5_MAX, SESSIONS_MAX, WORKER_CAPACITIES_MAX,
@@ -19,18 +19,18 @@ use crate::work;
 impl Worker {
     fn check(&self) -> Result<(), Rejection> {
         if self.name.is_empty() {
-            return Err(Rejection::shape("worker.name", ShapeRule::Empty));
+            return Err(Rejection::invalid("worker.name", ValueRule::Empty));
         }
         check_text("worker.name", &self.name)?;
         check_text("worker.zone", &self.zone)?;
         check_text("worker.resource_group", &self.resource_group)?;
         if check_address(&self.address).is_err() {
-            return Err(Rejection::shape("worker.address", ShapeRule::Address));
+            return Err(Rejection::invalid("worker.address", ValueRule::NotHostPort));
         }
         check_count("worker.capacity", self.capacity.len(), WORKER_CAPACITIES_MAX)?;
         for unit in self.capacity.keys() {
             if unit.is_empty() {
-                return Err(Rejection::shape("worker.capacity", ShapeRule::Empty));
+                return Err(Rejection::invalid("worker.capacity", ValueRule::Empty));
             }
             check_text("worker.capacity", unit)?;
         }
@@ -41,7 +41,7 @@ impl Worker {
 fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
     check_length(parameter, text.len(), WORKER_TEXT_BYTES_MAX)?;
     if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Rejection::shape(parameter, ShapeRule::Characters));
+        return Err(Rejection::invalid(parameter, ValueRule::NotVisibleAscii));
     }
     Ok(())
 }

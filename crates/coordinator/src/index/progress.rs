@@ -4,7 +4,7 @@
 //! Milvus, the rows of a segment that needs no build (a small one, or one with a flat index) count as
 //! indexed.
 
-use quorate_state::{FixedKey, Page, PageRequest, Rows, ShapeRule};
+use quorate_state::{FixedKey, Page, PageRequest, Rows, ValueRule};
 
 use super::build::{self, IndexOutcome, IndexResult};
 use super::definition::{self, FieldIndex};
@@ -202,7 +202,9 @@ pub(crate) fn segments(
     let id = index.collection;
     let after = match page.after(&build::results_prefix(id))? {
         None => SegmentId(0),
-        Some(key) => segment_of_key(&key).ok_or_else(|| Rejection::shape("page.token", ShapeRule::Token))?,
+        Some(key) => {
+            segment_of_key(&key).ok_or_else(|| Rejection::invalid("page.token", ValueRule::BadToken))?
+        }
     };
     let to_item = |(segment, results): (Segment, Vec<IndexResult>)| {
         let state = segment_state(metadata, &index, &segment, &results);

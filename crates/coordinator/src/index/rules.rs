@@ -5,7 +5,7 @@
 //! rejected, whereas Milvus ignores most of them. GPU indexes are not supported, and the index nodes choose
 //! what AUTOINDEX means.
 
-use quorate_state::{ParameterRule, ShapeRule, check_count, check_length, codes, truncated};
+use quorate_state::{ParameterRule, ValueRule, check_count, check_length, codes, truncated};
 use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
 
 use crate::catalog::properties::{self, Properties};
@@ -327,9 +327,9 @@ fn check_value(parameter: &str, value: &str, allowed: Allowed) -> Result<(), Rej
         Allowed::Boolean => {
             let fits = properties::parse_bool(value).is_some();
             fits.then_some(())
-                .ok_or_else(|| Rejection::shape(parameter, ShapeRule::Boolean))
+                .ok_or_else(|| Rejection::invalid(parameter, ValueRule::NotBoolean))
         }
-        Allowed::Text if value.is_empty() => Err(Rejection::shape(parameter, ShapeRule::Empty)),
+        Allowed::Text if value.is_empty() => Err(Rejection::invalid(parameter, ValueRule::Empty)),
         Allowed::OneOf(words, rule) if !words.contains(&value) => Err(invalid(parameter, rule)),
         Allowed::Text | Allowed::OneOf(..) => Ok(()),
     }

@@ -7,7 +7,7 @@ pub(crate) mod catalog;
 pub(crate) mod index;
 pub(crate) mod milvus;
 
-use quorate_state::{InvalidParameter, ParameterRule, ShapeRule};
+use quorate_state::{InvalidParameter, ParameterRule, ValueRule};
 use quorate_types::limits::{
     ALIASES_PER_COLLECTION_MAX, BINLOGS_PER_SEGMENT_MAX, COLLECTIONS_MAX, DATABASES_MAX,
     GENERAL_CAPACITY_MAX, PARTITIONS_PER_COLLECTION_MAX, RESOURCE_GROUPS_MAX, SESSIONS_MAX,
@@ -200,8 +200,8 @@ impl CoordinatorRejection {
     }
 
     /// Rejects a malformed parameter.
-    pub(crate) fn shape(parameter: impl AsRef<str>, rule: ShapeRule) -> Self {
-        Self::parameter(parameter, ParameterRule::Shape(rule))
+    pub(crate) fn invalid(parameter: impl AsRef<str>, rule: ValueRule) -> Self {
+        Self::parameter(parameter, ParameterRule::Value(rule))
     }
 }
 
@@ -243,7 +243,7 @@ mod tests {
                 "the parameter ttl_ms must be from 1 to 9",
             ),
             (
-                CoordinatorRejection::shape("page.token", ShapeRule::Token),
+                CoordinatorRejection::invalid("page.token", ValueRule::BadToken),
                 1100,
                 "the parameter page.token is not a page token of this listing; start again without one",
             ),

@@ -8,7 +8,7 @@
 mod tests;
 
 use bytes::Bytes;
-use quorate_state::{ShapeRule, check_count, check_length, check_range};
+use quorate_state::{ValueRule, check_count, check_length, check_range};
 use quorate_types::limits::{
     ROLE_CANDIDATES_MAX, ROLE_NAME_BYTES_MAX, ROLE_PREEMPT_AFTER_MS_MAX, ROLE_TTL_MS_MAX, ROLE_TTL_MS_MIN,
     ROLES_MAX,
@@ -72,24 +72,24 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
 
 pub(crate) fn transfer(txn: &mut Txn<'_>, transfer: &TransferRole) -> Result<RoleStatus, Rejection> {
     let mut role =
-        get(txn, &transfer.role).ok_or_else(|| Rejection::shape("role", ShapeRule::UnknownRole))?;
+        get(txn, &transfer.role).ok_or_else(|| Rejection::invalid("role", ValueRule::UnknownRole))?;
     let status = role.status();
     if transfer.token != 0 && transfer.token != status.token {
         return Ok(status);
     }
     let holder = role
         .holding_candidate()
-        .ok_or_else(|| Rejection::shape("role", ShapeRule::VacantRole))?;
+        .ok_or_else(|| Rejection::invalid("role", ValueRule::VacantRole))?;
     let is_wanted = |other: &&RoleCandidate| transfer.to.is_empty() || other.name == transfer.to;
     let successor = role.standbys().into_iter().find(is_wanted);
     let successor = match successor {
         Some(successor) => successor.id.clone(),
         None if transfer.to.is_empty() && transfer.revoke => Bytes::new(),
-        None if transfer.to.is_empty() => return Err(Rejection::shape("role", ShapeRule::NoStandby)),
+        None if transfer.to.is_empty() => return Err(Rejection::invalid("role", ValueRule::NoStandby)),
         None if transfer.to == holder.name && !transfer.revoke && !status.stop_requested => {
             return Ok(status);
         }
-        None => return Err(Rejection::shape("to", ShapeRule::NotStandby)),
+        None => return Err(Rejection::invalid("to", ValueRule::NotStandby)),
     };
     role.request_stop(successor, transfer.revoke);
     let counters = counters(txn);
@@ -204,11 +204,11 @@ fn validate(heartbeat: &RoleHeartbeat) -> Result<(), Rejection> {
     for (parameter, name) in [("role", &heartbeat.role), ("name", &heartbeat.name)] {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:/@-".contains(&byte);
         if name.is_empty() {
-            return Err(Rejection::shape(parameter, ShapeRule::Empty));
+            return Err(Rejection::invalid(parameter, ValueRule::Empty));
         }
         check_length(parameter, name.len(), ROLE_NAME_BYTES_MAX)?;
         if !name.bytes().all(is_allowed) {
-            return Err(Rejection::shape(parameter, ShapeRule::RoleCharacters));
+            return Err(Rejection::invalid(parameter, ValueRule::BadRoleName));
         }
     }
     let delay_ms = heartbeat.preempt_after_ms.unwrap_or(0);

@@ -32,21 +32,21 @@ impl ClusterReports {
     }
 
     /// Combines this replica's report with those of its peers.
-    pub(super) fn new(own: Report, mut reports: BTreeMap<u64, Result<Report, NoReport>>) -> Self {
-        let topology = own.status.topology.clone().unwrap_or_default();
+    pub(super) fn new(own_report: Report, mut reports: BTreeMap<u64, Result<Report, NoReport>>) -> Self {
+        let topology = own_report.status.topology.clone().unwrap_or_default();
         let me = topology.node_id;
         let mut members = topology.members.clone();
-        // A replica that is forming, joining or removed is not in the member list.
+        // A replica that is bootstrapping, joining or removed is not in the member list.
         if members.iter().all(|member| member.node_id != me) {
             members.push(v1::MemberInfo {
                 node_id: me,
-                name: own.status.name.clone(),
+                name: own_report.status.name.clone(),
                 ..Default::default()
             });
         }
-        reports.insert(me, Ok(own));
+        reports.insert(me, Ok(own_report));
         let status_of = |member: v1::MemberInfo| {
-            // A member that was added while the reports were collected appears next time.
+            // A member that was added during this collection is skipped until the next one.
             let answer = match reports.get(&member.node_id)? {
                 Ok(report) => Ok(report.status.clone()),
                 Err(NoReport::Unsupported | NoReport::Busy) => Ok(assumed_status(&member, &topology)),
@@ -109,10 +109,10 @@ impl Collector {
         }
         self.samples.retain(|node, _| reports.contains_key(node));
 
-        let mut own = reporter.report();
-        let own_samples = std::mem::take(&mut own.samples);
-        let leader_changes = std::mem::take(&mut own.leader_changes);
-        let mut collected = ClusterReports::new(own, reports);
+        let mut own_report = reporter.report();
+        let own_samples = std::mem::take(&mut own_report.samples);
+        let leader_changes = std::mem::take(&mut own_report.leader_changes);
+        let mut collected = ClusterReports::new(own_report, reports);
         collected.leader_changes = leader_changes;
         for (node, (received, samples)) in &self.samples {
             let since_ms = millis(received.elapsed());
@@ -176,7 +176,7 @@ pub(super) mod example {
         };
         let mut reports: Reports = (1..=3).map(report).collect();
         change(&mut reports);
-        let own = reports.remove(&1).unwrap().unwrap();
-        ClusterReports::new(own, reports)
+        let own_report = reports.remove(&1).unwrap().unwrap();
+        ClusterReports::new(own_report, reports)
     }
 }

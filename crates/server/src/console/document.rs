@@ -1,4 +1,4 @@
-//! Builds the JSON document that the console displays. Unknown values are null.
+//! Builds the JSON document with the cluster status that the web console displays. Unknown values are null.
 
 use quorate_api::v1;
 use quorate_machine::Image;
@@ -95,13 +95,13 @@ fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Va
     })
 }
 
-/// Committed entries that the member has not received or not applied.
+/// The number of committed entries that the member has not received or not applied.
 fn lag(collected: &ClusterReports, replica: &MemberStatus) -> Option<u64> {
     let own = collected.report(replica).map(|report| &report.status);
     let unapplied = own.map_or(0, |own| own.committed_index.saturating_sub(own.applied_index));
     // Prefer the leader's view, because it reads both indexes at the same instant. The skew between two
     // separate reports exceeds the lag of a healthy follower.
-    let by_leader = collected.cluster.claimed_leader().and_then(|leader| {
+    let leader_lag = collected.cluster.claimed_leader().and_then(|leader| {
         let status = &collected.report(leader)?.status;
         if leader.member.node_id == replica.member.node_id {
             return Some(0);
@@ -112,16 +112,15 @@ fn lag(collected: &ClusterReports, replica: &MemberStatus) -> Option<u64> {
             .find(|peer| peer.node_id == replica.member.node_id)?;
         (peer.matched_index > 0).then(|| status.committed_index.saturating_sub(peer.matched_index))
     });
-    let by_reports = || {
+    let reported_lag = || {
         let reports = collected.reports.values().flatten();
         let committed = reports.map(|report| report.status.committed_index).max()?;
         Some(committed.saturating_sub(own?.applied_index))
     };
-    by_leader.or_else(by_reports).map(|lag| lag.max(unapplied))
+    leader_lag.or_else(reported_lag).map(|lag| lag.max(unapplied))
 }
 
-/// Encodes a sample as an array to save space, because there are hundreds. `assets/charts.js` names the
-/// columns.
+/// Encodes a sample as an array, to save space. `assets/charts.js` names the columns.
 fn sample(sample: &Sample, now_ms: u64) -> Value {
     let rounded = |rate: f32| (f64::from(rate) * 10.0).round() / 10.0;
     json!([
@@ -135,7 +134,7 @@ fn sample(sample: &Sample, now_ms: u64) -> Value {
     ])
 }
 
-/// Newest first. Each phase is named for the step that ends it.
+/// Lists the changes, newest first. Each duration is labelled with the election step that ends it.
 fn leader_changes(cluster: &ClusterStatus, changes: &[v1::LeaderChange]) -> Vec<Value> {
     let change = |(index, change): (usize, &v1::LeaderChange)| {
         let phases = change.phases.windows(2).map(|pair| {

@@ -1,4 +1,4 @@
-//! The console's in-memory history: samples for the graphs, and leader changes.
+//! The web console's in-memory history: samples for its graphs, and leader changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -55,14 +55,12 @@ pub(super) struct Counters {
 /// One replica's measurements for one interval. A latency is absent if the interval had no measurements.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Sample {
-    /// The time from the end of the interval to the report. Unlike a timestamp, an age is unaffected by clock
-    /// skew.
+    /// The time from the end of the interval to the report. Unlike a timestamp, it is immune to clock skew.
     #[prost(uint64, tag = "1")]
     pub(super) age_ms: u64,
     #[prost(float, tag = "2")]
     pub(super) requests_per_s: f32,
-    /// Applied log entries per second. Only the leader reports it, so that catching up does not look like
-    /// load.
+    /// Applied entries per second. Only the leader reports it, so that catching up does not look like load.
     #[prost(float, optional, tag = "3")]
     pub(super) writes_per_s: Option<f32>,
     #[prost(uint64, optional, tag = "4")]
@@ -144,7 +142,7 @@ impl History {
     }
 }
 
-/// Interpolates within the bucket, as Prometheus' `histogram_quantile` does.
+/// Estimates a quantile by interpolating within its bucket, as Prometheus' `histogram_quantile` does.
 fn quantile_us(durations: &Durations, quantile: f64) -> Option<u64> {
     let mut rank = quantile * durations.count() as f64;
     let mut lower = 0.0;
@@ -225,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_leaders_record_of_a_change_wins_and_the_newest_changes_are_kept() {
+    fn history_keeps_the_record_with_most_phases_per_term_and_evicts_the_oldest_terms() {
         let change = |term, steps: &[Step]| LeaderChange {
             term: Term(term),
             node: NodeId(2),

@@ -1,9 +1,8 @@
-//! Builds `/console.json`, the state of the cluster as this replica and its peers report it. `http::console`
-//! serves it.
+//! Builds the JSON document of the web console: the cluster status as this replica and its peers report it.
 //!
 //! The document is built only while a browser waits for it, at most once a second, and all browsers share it.
 //! Its size does not grow with the catalog or the workers. Nothing here writes to the log or needs a leader,
-//! and all of it runs on the client runtime.
+//! and all of it runs on the runtime that serves clients.
 
 mod collect;
 mod document;
@@ -28,8 +27,7 @@ use collect::Collector;
 use history::{Counters, Durations, SAMPLE_INTERVAL};
 use report::Reporter;
 
-/// The capacity of the queue of peers' report requests; further ones are rejected. Each peer has at most one
-/// in flight.
+/// The maximum number of queued report requests from peers. Each peer has at most one in flight.
 const REPORT_QUEUE: usize = 16;
 
 pub(crate) struct Sources {
@@ -43,7 +41,7 @@ pub(crate) struct Sources {
 #[derive(Clone)]
 pub(crate) struct Console {
     viewers: Arc<Semaphore>,
-    wanted: Arc<Notify>,
+    demand: Arc<Notify>,
     documents: watch::Receiver<Bytes>,
 }
 
@@ -52,10 +50,10 @@ impl Console {
     /// the peers' consoles need this replica's report.
     pub(crate) fn new(sources: Sources) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (publish, documents) = watch::channel(Bytes::new());
-        let wanted = Arc::new(Notify::new());
+        let demand = Arc::new(Notify::new());
         let console = Self {
             viewers: Arc::new(Semaphore::new(CONSOLE_VIEWERS_MAX)),
-            wanted: Arc::clone(&wanted),
+            demand: Arc::clone(&demand),
             documents,
         };
         let (requests, requested) = mpsc::channel(REPORT_QUEUE);
@@ -70,7 +68,7 @@ impl Console {
                 sample(&sources, &reporter),
                 record_leader_changes(&reporter),
                 respond_to_peers(&reporter, requested),
-                refresh(&sources, &reporter, &wanted, &publish),
+                refresh(&sources, &reporter, &demand, &publish),
             );
         };
         (console, Box::pin(task))
@@ -84,7 +82,7 @@ impl Console {
             .map_err(|_| "too many consoles are open on this replica")?;
         let mut documents = self.documents.clone();
         documents.mark_unchanged();
-        self.wanted.notify_one();
+        self.demand.notify_one();
         documents
             .changed()
             .await
@@ -128,7 +126,6 @@ async fn record_leader_changes(reporter: &Reporter<'_>) {
 
 async fn respond_to_peers(reporter: &Reporter<'_>, mut requests: mpsc::Receiver<oneshot::Sender<Vec<u8>>>) {
     while let Some(respond) = requests.recv().await {
-        // Sending fails if the peer has stopped waiting.
         let _ = respond.send(reporter.report().encode_to_vec());
     }
 }
@@ -136,12 +133,12 @@ async fn respond_to_peers(reporter: &Reporter<'_>, mut requests: mpsc::Receiver<
 async fn refresh(
     sources: &Sources,
     reporter: &Reporter<'_>,
-    wanted: &Notify,
+    demand: &Notify,
     publish: &watch::Sender<Bytes>,
 ) {
     let mut collector = Collector::default();
     loop {
-        wanted.notified().await;
+        demand.notified().await;
         let next = Instant::now() + CONSOLE_REFRESH_INTERVAL;
         let collected = collector.collect(reporter).await;
         let image = sources.replica.stale_image().ok();
@@ -164,12 +161,12 @@ mod tests {
         let (publish, documents) = watch::channel(Bytes::from_static(b"old"));
         let console = Console {
             viewers: Arc::new(Semaphore::new(2)),
-            wanted: Arc::default(),
+            demand: Arc::default(),
             documents,
         };
         let mut both = Box::pin(future::join(console.next_document(), console.next_document()));
         assert!((&mut both).now_or_never().is_none(), "both viewers wait");
-        assert!(console.wanted.notified().now_or_never().is_some());
+        assert!(console.demand.notified().now_or_never().is_some());
         assert!(console.next_document().await.unwrap_err().contains("too many"));
 
         let new = Bytes::from_static(b"new");
@@ -178,7 +175,7 @@ mod tests {
 
         assert!(
             console.next_document().now_or_never().is_none(),
-            "no document is served twice"
+            "a viewer waits for a new document"
         );
         drop(publish);
         assert!(console.next_document().await.unwrap_err().contains("stopping"));

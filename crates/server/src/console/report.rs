@@ -1,4 +1,4 @@
-//! The report that a replica sends to every console in its cluster, including its own.
+//! The status report that a replica sends to the web console of every replica, including its own.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -28,7 +28,7 @@ pub(super) struct Report {
     pub(super) samples: Vec<Sample>,
     #[prost(message, repeated, tag = "6")]
     pub(super) leader_changes: Vec<v1::LeaderChange>,
-    /// The sessions in the worker table that have no open stream. Only the leader knows them.
+    /// The ids of the displayed worker sessions that have no open stream. Only the leader reports them.
     #[prost(uint64, repeated, tag = "7")]
     pub(super) suspect_sessions: Vec<u64>,
 }

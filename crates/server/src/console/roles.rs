@@ -1,4 +1,4 @@
-//! The console's table of roles: named elections in which one of several candidate processes is the holder.
+//! The web console's table of roles. A role is a leader election among external processes; its holder won it.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,4 @@
-//! The console's warnings: what is wrong with the cluster, and how to fix it. The page displays text between
-//! backticks as a command.
+//! The web console's warnings: each states a problem and its remedy. Backticks in them mark commands.
 
 use quorate_api::v1;
 use quorate_kv::{KvAlarm, KvAlarmKind};
@@ -13,9 +12,9 @@ use crate::cluster_status::{Digests, MemberStatus};
 // The thresholds are those of deploy/prometheus/alerts.yaml.
 const QUOTA_WARNING_PERCENT: u64 = 80;
 const FAILOVERS_MAX: usize = 3;
-const FAILOVERS_WITHIN_MINUTES: u64 = 30;
+const FAILOVER_WINDOW_MINUTES: u64 = 30;
 
-const FREE_SPACE: &str = "Delete keys and run `etcdctl compact`, set `auto_compaction_retention`, or raise \
+const QUOTA_ADVICE: &str = "Delete keys and run `etcdctl compact`, set `auto_compaction_retention`, or raise \
                           `quota_backend_bytes`.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,18 +59,18 @@ impl Warnings {
 /// Returns all warnings, the most severe first.
 pub(super) fn all(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
     let mut warnings = Warnings::default();
-    leadership(&mut warnings, collected, now_ms);
+    check_leader(&mut warnings, collected, now_ms);
     for replica in &collected.cluster.replicas {
         match (&replica.answer, collected.report(replica)) {
-            (Err(reason), _) => unreachable(&mut warnings, collected, replica, reason),
-            (_, Some(report)) => member(&mut warnings, collected, replica, report),
+            (Err(reason), _) => warn_unreachable(&mut warnings, collected, replica, reason),
+            (_, Some(report)) => check_ready(&mut warnings, collected, replica, report),
             _ => {}
         }
     }
-    links(&mut warnings, collected);
-    data(&mut warnings, collected, alarms);
-    own_warnings(&mut warnings, collected);
-    releases(&mut warnings, collected);
+    check_links(&mut warnings, collected);
+    check_data(&mut warnings, collected, alarms);
+    add_self_reported(&mut warnings, collected);
+    check_versions(&mut warnings, collected);
     warnings.0.sort_by_key(|warning| warning.severity);
     warnings.0
 }
@@ -81,10 +80,10 @@ fn reports(collected: &ClusterReports) -> impl Iterator<Item = (&MemberStatus, &
     members.filter_map(|replica| Some((replica, collected.report(replica)?)))
 }
 
-fn leadership(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64) {
+fn check_leader(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64) {
     let cluster = &collected.cluster;
     let voters = cluster.voters().count();
-    // Without voters this replica has not joined yet, which its own warning explains.
+    // A replica that has not joined yet knows no voters; `check_ready` warns about that.
     if voters > 0 && cluster.leader_with_majority().is_none() {
         let advice = if cluster.working_voters() < cluster.majority() {
             "If they are running, this replica is cut off from them: open the console of another one. If they are \
@@ -110,20 +109,25 @@ fn leadership(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64) 
     let is_recent_failover = |change: &&v1::LeaderChange| {
         use v1::LeaderChangeReason::{Crash, Timeout};
         let age_ms = now_ms.saturating_sub(change.at_unix_ms);
-        matches!(change.reason(), Crash | Timeout) && age_ms < FAILOVERS_WITHIN_MINUTES * 60_000
+        matches!(change.reason(), Crash | Timeout) && age_ms < FAILOVER_WINDOW_MINUTES * 60_000
     };
     let failovers = collected.leader_changes.iter().filter(is_recent_failover).count();
     if failovers > FAILOVERS_MAX {
         warnings.add(
             Severity::Warning,
-            format!("The leader failed {failovers} times in {FAILOVERS_WITHIN_MINUTES} minutes"),
+            format!("The leader failed {failovers} times in {FAILOVER_WINDOW_MINUTES} minutes"),
             "Look for restarts, a slow disk, CPU throttling or packet loss. On a slow network, choose a `profile` \
              with longer timeouts.",
         );
     }
 }
 
-fn unreachable(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberStatus, reason: &str) {
+fn warn_unreachable(
+    warnings: &mut Warnings,
+    collected: &ClusterReports,
+    replica: &MemberStatus,
+    reason: &str,
+) {
     let (name, address) = (replica.name(), &replica.member.peer_address);
     let mut action = format!("Start it, or check the network to {address}.");
     // Rejoining and removing a member both need a leader.
@@ -141,7 +145,7 @@ fn unreachable(warnings: &mut Warnings, collected: &ClusterReports, replica: &Me
     );
 }
 
-fn member(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberStatus, report: &Report) {
+fn check_ready(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberStatus, report: &Report) {
     let name = replica.name();
     let Some(reason) = &report.not_ready_because else {
         return;
@@ -163,7 +167,7 @@ fn member(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberS
             format!("Replica {name} is a learner and does not vote"),
             format!("Once it has caught up, run `quorate member promote {name}`. Keep the number of voters odd."),
         ),
-        // Without a leader no replica is ready, and one warning is enough.
+        // Without a leader no replica is ready, and `check_leader` has already warned.
         _ if collected.cluster.leader_with_majority().is_some() => warnings.add(
             Severity::Warning,
             format!("Replica {name} is not ready: {reason}"),
@@ -174,7 +178,7 @@ fn member(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberS
 }
 
 /// Warns about broken liveness links. Skips links to unreachable members, which have their own warning.
-fn links(warnings: &mut Warnings, collected: &ClusterReports) {
+fn check_links(warnings: &mut Warnings, collected: &ClusterReports) {
     for (replica, report) in reports(collected) {
         for peer in report.status.peers.iter().filter(|peer| !peer.linked) {
             let mut members = collected.cluster.replicas.iter();
@@ -192,7 +196,7 @@ fn links(warnings: &mut Warnings, collected: &ClusterReports) {
     }
 }
 
-fn data(warnings: &mut Warnings, collected: &ClusterReports, alarms: &[KvAlarm]) {
+fn check_data(warnings: &mut Warnings, collected: &ClusterReports, alarms: &[KvAlarm]) {
     if let Digests::Different { index, replicas } = collected.cluster.digests() {
         warnings.add(
             Severity::Critical,
@@ -210,11 +214,11 @@ fn data(warnings: &mut Warnings, collected: &ClusterReports, alarms: &[KvAlarm])
             let problem = format!(
                 "Keys and their history have reached the quota of replica {name}, which rejects puts"
             );
-            warnings.add(Severity::Critical, problem, FREE_SPACE);
+            warnings.add(Severity::Critical, problem, QUOTA_ADVICE);
         }
         Some((percent @ QUOTA_WARNING_PERCENT.., name)) => {
             let problem = format!("Keys and their history use {percent}% of the quota of replica {name}");
-            warnings.add(Severity::Warning, problem, FREE_SPACE);
+            warnings.add(Severity::Warning, problem, QUOTA_ADVICE);
         }
         _ => {}
     }
@@ -230,10 +234,10 @@ fn data(warnings: &mut Warnings, collected: &ClusterReports, alarms: &[KvAlarm])
 }
 
 /// Adds the replicas' own warnings, which `quorate status` also prints. Each has the form "problem; remedy".
-fn own_warnings(warnings: &mut Warnings, collected: &ClusterReports) {
+fn add_self_reported(warnings: &mut Warnings, collected: &ClusterReports) {
     let mut texts: Vec<(&str, Vec<String>)> = Vec::new();
     for (replica, report) in reports(collected) {
-        // Skip the warnings that `unreachable`, `data` and `member` already produce.
+        // Skip the warnings that `warn_unreachable`, `check_data` and `check_ready` already produce.
         let is_new = |text: &&String| {
             !text.ends_with("cannot be reached")
                 && !text.starts_with("puts are rejected")
@@ -261,7 +265,7 @@ fn own_warnings(warnings: &mut Warnings, collected: &ClusterReports) {
     }
 }
 
-fn releases(warnings: &mut Warnings, collected: &ClusterReports) {
+fn check_versions(warnings: &mut Warnings, collected: &ClusterReports) {
     let version = |report: &Result<Report, NoReport>| match report {
         Ok(report) => Some(report.status.version.clone()),
         Err(NoReport::Unsupported) => Some("0.1.0".to_owned()),

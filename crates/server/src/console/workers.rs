@@ -1,4 +1,5 @@
-//! The console's table of workers. Every scan is bounded, so its cost does not grow with the cluster.
+//! The web console's table of workers (data, query and index nodes). Every scan is bounded, to limit its
+//! cost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use quorate_machine::Image;
 use quorate_state::PageRequest;
 use serde_json::{Value, json};
 
-/// The limit applies to each kind, so that many workers of one kind do not hide the others.
+/// The maximum number of workers shown of each kind, so that one kind does not hide the others.
 const WORKERS_MAX: u32 = 50;
 /// How many assignments of each kind are read to find a worker's collections.
 const ASSIGNMENTS_MAX: usize = 32;

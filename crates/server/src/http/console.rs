@@ -1,4 +1,4 @@
-//! The console's routes: its files, which are compiled into the binary, and `/console.json`.
+//! The web console's routes: its files, which are compiled into the binary, and `/console.json`.
 
 use axum::Router;
 use axum::extract::State;
@@ -51,7 +51,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
 pub(super) fn router(console: Console) -> Router {
     let mut router = Router::new().route("/console.json", get(document));
     for &(path, content_type, text) in ASSETS {
-        let asset = move || async move { closing(response(StatusCode::OK, content_type, text.into())) };
+        let asset = move || async move { with_close(response(StatusCode::OK, content_type, text.into())) };
         router = router.route(path, get(asset));
     }
     router.with_state(console)
@@ -60,7 +60,7 @@ pub(super) fn router(console: Console) -> Router {
 async fn document(State(console): State<Console>) -> Response {
     match console.next_document().await {
         Ok(document) => response(StatusCode::OK, "application/json", document),
-        Err(why) => closing(response(
+        Err(why) => with_close(response(
             StatusCode::SERVICE_UNAVAILABLE,
             "text/plain; charset=utf-8",
             why.into(),
@@ -81,7 +81,7 @@ fn response(code: StatusCode, content_type: &'static str, body: Bytes) -> Respon
 
 /// Closes the connection after this response. Otherwise a browser would keep six idle connections, and use up
 /// the connection limit that it shares with health probes.
-fn closing(mut response: Response) -> Response {
+fn with_close(mut response: Response) -> Response {
     response
         .headers_mut()
         .insert(CONNECTION, HeaderValue::from_static("close"));

@@ -1,4 +1,4 @@
-//! etcd's `/version`, `/health`, `/livez` and `/readyz`.
+//! Implements etcd's HTTP endpoints `/version`, `/health`, `/livez` and `/readyz`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -30,7 +30,7 @@ async fn check_health(replica: &Replica, uri: &Uri) -> Result<(), String> {
         return Err(format!("ALARM {alarm}"));
     }
     let read = if parameters(uri).any(|parameter| parameter == "serializable=true") {
-        no_fault(replica)
+        check_no_fault(replica)
     } else if replica.leadership().borrow().leader.is_none() {
         return Err("RAFT NO LEADER".to_owned());
     } else {
@@ -63,7 +63,7 @@ pub(super) async fn probe(replica: &Replica, uri: &Uri) -> (StatusCode, String) 
                 Err("alarm activated: CORRUPT".to_owned())
             }
             "data_corruption" => Ok(()),
-            "serializable_read" => no_fault(replica),
+            "serializable_read" => check_no_fault(replica),
             _ => match replica.readiness() {
                 Readiness::Ready => linearizable_read(replica).await,
                 Readiness::NotReady { why } => Err(why),
@@ -98,9 +98,9 @@ fn alarms(replica: &Replica) -> Vec<&'static str> {
         .collect()
 }
 
-/// The check for a serializable read. Only a fatal fault fails it, so that a replica that is waiting for its
-/// cluster to form is not restarted.
-fn no_fault(replica: &Replica) -> Result<(), String> {
+/// Stands in for a serializable read. Only a fatal error fails it, so that a replica that is waiting for its
+/// cluster to bootstrap is not restarted.
+fn check_no_fault(replica: &Replica) -> Result<(), String> {
     let fault = replica.fault().borrow().clone();
     fault.map_or(Ok(()), |fault| {
         Err(format!("stopped by a fault: {}", chain(&*fault)))
@@ -108,6 +108,7 @@ fn no_fault(replica: &Replica) -> Result<(), String> {
 }
 
 async fn linearizable_read(replica: &Replica) -> Result<(), String> {
+    // `read_anywhere` is a linearizable read that also works on a follower.
     let read = replica.read_anywhere(Instant::now() + READ_TIMEOUT).await;
     read.map(drop).map_err(|unavailable| unavailable.to_string())
 }

@@ -1,7 +1,7 @@
-//! Everything that is not gRPC: probes, metrics, the console and etcd's JSON gateway. See docs/monitoring.md.
+//! Serves probes, metrics, the web console and etcd's JSON gateway. See docs/monitoring.md.
 //!
-//! The HTTP port is read-only. It reads no request bodies, and limits the size of headers, the time to send
-//! them, and the lifetime of connections.
+//! There are two ports: the client port, which also serves gRPC, and a read-only HTTP port for monitoring.
+//! The latter reads no bodies, and limits header size, header read time and connection lifetime.
 
 mod console;
 mod etcd_probes;
@@ -56,7 +56,7 @@ pub(crate) fn routers(
         routes,
         environment,
     };
-    let both: Router = Router::new()
+    let shared_routes: Router = Router::new()
         .route("/version", get(version))
         .route("/health", get(health))
         .route("/metrics", get(metrics_page))
@@ -75,13 +75,13 @@ pub(crate) fn routers(
         .route("/readyz/{check}", get(probe))
         .route("/status.json", get(status_page))
         .with_state(replica);
-    let client_port = client_port.merge(both.clone()).merge(gateway);
+    let client_port = client_port.merge(shared_routes.clone()).merge(gateway);
     Routers {
-        client_port: client_port.fallback(not_on_client_port),
+        client_port: client_port.fallback(client_port_404),
         http_port: http_port
-            .merge(both)
+            .merge(shared_routes)
             .merge(console::router(console))
-            .fallback(not_on_http_port),
+            .fallback(http_port_404),
     }
 }
 
@@ -174,12 +174,12 @@ async fn status_page(State(replica): State<Replica>) -> Response {
     respond(StatusCode::OK, JSON, body)
 }
 
-async fn not_on_http_port() -> Response {
+async fn http_port_404() -> Response {
     let body = "not found; see /livez, /readyz, /metrics, /status.json and /\n";
     respond(StatusCode::NOT_FOUND, TEXT, body.to_owned())
 }
 
-async fn not_on_client_port() -> Response {
+async fn client_port_404() -> Response {
     let body = "not found; see /version, /health, /livez, /readyz, /metrics and /v3/\n";
     respond(StatusCode::NOT_FOUND, TEXT, body.to_owned())
 }

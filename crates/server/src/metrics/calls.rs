@@ -1,5 +1,4 @@
-//! Counts gRPC calls by method and status code, and times the unary ones. Calls through the JSON gateway
-//! count too.
+//! Counts gRPC and JSON gateway calls by method and status code, and times the unary ones.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -40,8 +39,8 @@ pub(super) const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// Unary calls that block until a lock, an election or a role changes hands.
-const BLOCKING: [&str; 3] = [
+/// Unary calls that block until the caller acquires a lock or wins an election.
+const BLOCKING_METHODS: [&str; 3] = [
     "/v3lockpb.Lock/Lock",
     "/v3electionpb.Election/Campaign",
     "/quorate.v1.Roles/Wait",
@@ -116,7 +115,7 @@ impl MeteredRoutes {
         let methods = self
             .methods
             .iter()
-            .filter(|(path, _)| !BLOCKING.contains(&path.as_str()));
+            .filter(|(path, _)| !BLOCKING_METHODS.contains(&path.as_str()));
         methods.map(|(_, method)| method.totals().latency)
     }
 
@@ -171,7 +170,7 @@ impl Call {
         }
     }
 
-    /// Returns whether `headers` have a status.
+    /// Records the gRPC status in `headers`. Returns false if there is none.
     fn record_status(&mut self, headers: &HeaderMap) -> bool {
         let Some(code) = headers.get(Status::GRPC_STATUS) else {
             return false;

@@ -20,10 +20,10 @@ pub(super) enum Value {
 
 #[derive(Debug)]
 pub(super) struct Family {
-    /// Without the `_total` of a counter.
+    /// The metric name, without a counter's `_total` suffix.
     pub(super) name: &'static str,
     pub(super) help: &'static str,
-    /// All of one type. A family without samples is left out.
+    /// All samples must have the same type. A family without samples is omitted.
     pub(super) samples: Vec<(Labels, Value)>,
 }
 
@@ -90,7 +90,7 @@ impl Value {
             Self::Counter(value) => encoder.encode_counter::<NoLabelSet, f64, f64>(value, None),
             Self::Gauge(value) => encoder.encode_gauge(value),
             Self::Histogram(histogram) => {
-                // One division, so that a bound prints as 1.024 and not with a rounding error.
+                // Unlike `as_secs_f64`, a single division prints 1.024 without a rounding error.
                 let seconds = |bound: std::time::Duration| bound.as_micros() as f64 / 1e6;
                 let buckets = histogram.buckets();
                 let buckets = buckets.map(|(bound, count)| (bound.map_or(f64::INFINITY, seconds), count));

@@ -1,6 +1,5 @@
 //! The two text formats of `/metrics`, and the choice between them.
 
-/// A text format for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     /// Prometheus' text format 0.0.4.
@@ -36,7 +35,7 @@ impl Format {
         }
     }
 
-    /// Converts an OpenMetrics page. In the classic format, the name of a counter includes its `_total`.
+    /// Converts an OpenMetrics page to this format. The classic format appends `_total` to counter names.
     pub(crate) fn convert(self, page: String) -> String {
         if self == Self::OpenMetrics {
             return page;

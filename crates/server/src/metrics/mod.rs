@@ -1,5 +1,4 @@
-//! The `/metrics` page: the replica's own metrics, plus those of gRPC calls, the process and the etcd
-//! keyspace.
+//! Builds the `/metrics` page: the metrics of the replica, gRPC calls, the process and the etcd keyspace.
 #![allow(clippy::cast_precision_loss, reason = "metrics are doubles")]
 
 mod calls;
@@ -30,10 +29,15 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     }
     families.extend(call_families(routes));
     families.extend(process::families());
-    let (first, last) = (family::text(families), replica.metrics_text());
-    let aliases = family::text(etcd::families([&first, &last], &status, etcd_version, flushes));
+    let (server_text, replica_text) = (family::text(families), replica.metrics_text());
+    let aliases = family::text(etcd::families(
+        [&server_text, &replica_text],
+        &status,
+        etcd_version,
+        flushes,
+    ));
     // The replica's text must come last, because it ends with `# EOF`.
-    [first, aliases, last].concat()
+    [server_text, aliases, replica_text].concat()
 }
 
 fn replica_families(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Family> {
@@ -89,7 +93,7 @@ fn call_families(routes: &MeteredRoutes) -> [Family; 5] {
             ("grpc_service", method.service.clone()),
             ("grpc_type", method.kind.to_owned()),
         ];
-        // Report zero counts too: `rate` would miss the first errors of a series that appears with them.
+        // Report zero counts too. If a series appeared only with its first error, `rate` would miss that.
         for (code, count) in calls::CODES.into_iter().zip(totals.handled) {
             let labels = [vec![("grpc_code", code.to_owned())], labels.clone()].concat();
             handled.push((labels, Value::Counter(count as f64)));

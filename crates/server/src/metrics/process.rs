@@ -51,7 +51,7 @@ pub(super) fn families() -> Vec<Family> {
     gauges.into_iter().chain([cpu]).flatten().collect()
 }
 
-/// A field by its number in proc(5). The second field, the command's name, may contain anything.
+/// Parses a field, numbered as in proc(5). Skips past field 2, the command name, which may contain spaces.
 fn stat_field(stat: &str, number: usize) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     rest.split_whitespace().nth(number - 3)?.parse().ok()

@@ -1,4 +1,4 @@
-//! Metrics of roles: named elections among candidate processes. A role has series while it has candidates.
+//! Metrics of roles. A role is a leader election among external processes, and its holder is the winner.
 
 use quorate_machine::Image;
 

@@ -1,12 +1,13 @@
 //! The recent changes of a keyspace, from which a watcher can resume at any replica.
 //!
-//! The history holds every change set from its floor, the oldest retained revision, on. The floor rises only
-//! when a limit or a command requires it. This happens at the same log entry on every replica, because the
-//! limits count only applied changes.
+//! The history holds every change set (the changes of one revision) from its floor, the oldest retained
+//! revision, on. The floor rises only when a limit or a command requires it. This happens at the same log
+//! entry on every replica, because the limits count only applied changes.
 //!
-//! The metadata history is trimmed to [`WATCH_HISTORY_CHANGES`] and [`WATCH_HISTORY_BYTES`]. The newest set
-//! stays even if it alone exceeds them, so that an up-to-date watcher never finds its next change compacted.
-//! The etcd history is compacted instead: its floor rises at once, and the sets below it are removed later.
+//! The coordinator's history is trimmed to [`WATCH_HISTORY_CHANGES`] and [`WATCH_HISTORY_BYTES`]. The newest
+//! set stays even if it alone exceeds them, so that an up-to-date watcher never finds its next change
+//! compacted. The etcd history is compacted instead: its floor rises at once, and older sets are removed
+//! later.
 
 use std::fmt;
 use std::sync::Arc;
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn few_changes_of_huge_rows_are_bounded_too() {
+    fn the_floor_rises_when_changes_exceed_the_byte_limit() {
         let mut history = History::new(Revision(1));
         let row = Arc::new(Row {
             value: Bytes::from(vec![0; WATCH_HISTORY_BYTES / 4]),

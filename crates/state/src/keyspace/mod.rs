@@ -104,8 +104,7 @@ impl<S: RowStorage> Keyspace<S> {
         self.rows.row_count()
     }
 
-    /// The rows whose keys start with `prefix`. The iterator owns a clone of the rows, and can move between
-    /// threads.
+    /// Iterates over the rows whose keys start with `prefix`. The iterator owns a clone of the rows.
     pub fn cursor(&self, prefix: Vec<u8>) -> Cursor<S> {
         Cursor::new(self.rows.clone(), prefix)
     }
@@ -194,7 +193,6 @@ fn row_bytes(key: &[u8], row: RowRef<'_>) -> u64 {
     (key.len() + row.value.len()) as u64
 }
 
-/// Reads of packed rows.
 impl Keyspace {
     /// A copy of the rows at a later revision, without history.
     #[must_use]
@@ -232,7 +230,6 @@ impl Keyspace {
     }
 }
 
-/// Reads of shared rows.
 impl Keyspace<SharedRows> {
     /// The row of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
@@ -244,7 +241,7 @@ impl Keyspace<SharedRows> {
         &'a self,
         bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
     ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
-        // Most reads are of one key. A range would seek both of its ends, and allocate for each.
+        // Look up a single key directly, the common case: a range would seek and allocate for both ends.
         let (single, range) = match bounds {
             (Bound::Included(first), Bound::Included(last)) if first == last => {
                 (self.rows.get_key_value(first), None)
@@ -332,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_keeps_to_its_prefix_and_starts_after_its_key() {
+    fn scan_returns_only_keys_with_the_prefix_after_the_given_key() {
         let mut space = space();
         space.commit(
             ["a", "ba", "bb", "bc", "c"]
@@ -356,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_and_the_bytes_follow_every_change() {
+    fn digest_and_size_are_updated_by_every_change() {
         let mut space = space();
         let empty = space.digest();
         for writes in [

@@ -21,9 +21,9 @@ use page::{EncodedRow, Page, SearchKey, encode, join_key, shared_prefix_len, siz
 
 /// A page is split when an insert makes it longer than this. Every write copies a page.
 const PAGE_BYTES: usize = 2_048;
-/// A page is split when an update makes it longer than this. Rows often grow a little after they are
-/// inserted, and the lower limit would split each full page into two half-empty ones. No page with more than
-/// one row is longer, so a row offset fits in two bytes.
+/// A page is split when an update makes it longer than this. Rows often grow a little after insertion, and
+/// `PAGE_BYTES` would then split each full page into two half-empty ones. No page with several rows exceeds
+/// this size, so a row offset fits in two bytes.
 const GROWN_PAGE_BYTES: usize = 2 * PAGE_BYTES;
 
 /// Rows packed into pages.
@@ -105,8 +105,7 @@ impl Packed {
     }
 }
 
-/// Packs rows into pages. If they exceed `bytes`, splits them at index `cut`, or in the middle if that is
-/// `None`.
+/// Packs rows into pages. If they exceed `bytes`, splits them at index `cut`, by default in the middle.
 fn pack_pages(rows: &[EncodedRow<'_>], cut: Option<usize>, bytes: usize) -> Vec<Page> {
     let length = size(rows);
     if rows.len() < 2 || length <= bytes {
@@ -158,18 +157,17 @@ impl RowStorage for Packed {
         };
         let before = exists.then(|| page.copy(at));
         let row = row(before.as_deref());
-        let rest = encode(&row);
-        let new = EncodedRow::new(&key, &rest);
+        let payload = encode(&row);
+        let new = EncodedRow::new(&key, &payload);
         let pages = if page.size_with(new) <= bytes_max {
             vec![page.edited(at, exists, Some(new))]
         } else {
-            // For sequential inserts, split at the new row. Splitting in the middle would leave half-empty
-            // pages behind.
+            // Split sequential inserts at the new row: a split in the middle leaves half-empty pages.
             let same_commit = |before: usize| page.entry(before).1.create_revision == row.create_revision;
-            let in_order = !exists && (at == page.len() || at.checked_sub(1).is_some_and(same_commit));
+            let sequential = !exists && (at == page.len() || at.checked_sub(1).is_some_and(same_commit));
             let mut rows = page.encoded_rows();
             rows.splice(at..at + usize::from(exists), [new]);
-            pack_pages(&rows, in_order.then_some(at), bytes_max)
+            pack_pages(&rows, sequential.then_some(at), bytes_max)
         };
         self.replace(&page, pages);
         self.rows += usize::from(!exists);
@@ -189,22 +187,22 @@ impl RowStorage for Packed {
             self.pages.remove(&page);
             return Some(taken);
         }
-        let left = page.edited(at, true, None);
-        if left.size() < PAGE_BYTES / 4
+        let shrunk = page.edited(at, true, None);
+        if shrunk.size() < PAGE_BYTES / 4
             && let Some(neighbour) = self.small_neighbour(&page).cloned()
         {
             self.pages.remove(&neighbour);
-            let (first, second) = if neighbour < left {
-                (&neighbour, &left)
+            let (first, second) = if neighbour < shrunk {
+                (&neighbour, &shrunk)
             } else {
-                (&left, &neighbour)
+                (&shrunk, &neighbour)
             };
             // Merging can shorten the common key prefix, so the rows may need more than one page.
             let rows = [first.encoded_rows(), second.encoded_rows()].concat();
             let pages = pack_pages(&rows, None, GROWN_PAGE_BYTES);
             self.replace(&page, pages);
         } else {
-            self.replace(&page, vec![left]);
+            self.replace(&page, vec![shrunk]);
         }
         Some(taken)
     }

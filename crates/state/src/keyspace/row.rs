@@ -94,7 +94,6 @@ pub struct Change {
 }
 
 impl Change {
-    /// The size of the key and both values, in bytes.
     fn bytes(&self) -> usize {
         let value = |row: &Option<Arc<Row>>| row.as_ref().map_or(0, |row| row.value.len());
         self.key.len() + value(&self.before) + value(&self.after)

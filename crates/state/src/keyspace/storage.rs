@@ -56,8 +56,7 @@ pub struct Put {
     pub after: Arc<Row>,
 }
 
-/// A copy of a key, which may be stored in two parts. The keys of the largest tables fit inline, without an
-/// allocation.
+/// A copy of a key that a scan returns. The keys of the largest tables fit inline, without an allocation.
 pub type ScannedKey = SmallVec<[u8; 36]>;
 
 /// Each row has its own allocation, which readers share.

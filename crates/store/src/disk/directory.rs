@@ -3,9 +3,9 @@
 //! ```text
 //! LOCK         held while a process uses the directory; holds its pid, for error messages
 //! IDENTITY     the owning replica, the directory format, the boot count
-//! log/         chunks of raft-log
+//! log/         the chunk files of the raft-log crate
 //! snapshots/   <term>-<leader>-<index>.snap, *.tmp while being written, *.part while being received
-//! facts.sled/  a copy of the identity, the snapshot manifest, memberships
+//! facts.sled/  the metadata database: a copy of the identity, the snapshot manifest, memberships
 //! next/        a complete replacement for all of the above; next.tmp/ while it is being built
 //! before-*/    the contents that a replacement displaced
 //! ```
@@ -150,8 +150,7 @@ pub(super) fn make_directory(path: &Path) -> Result<(), OpenError> {
         parent
     };
     match sync_directory(parent) {
-        // A parent that is searchable but not readable already existed, and so did its entry for this
-        // directory.
+        // An unreadable parent cannot be synced. It was not created here, so ignore the error.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         synced => synced.map_err(|error| OpenError::io("flushing", parent, error)),
     }
@@ -181,12 +180,12 @@ mod tests {
     #[test]
     fn lock_held_by_an_exited_process_is_retried() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ended = std::process::Command::new("true").spawn().unwrap();
-        ended.wait().unwrap();
+        let mut exited = std::process::Command::new("true").spawn().unwrap();
+        exited.wait().unwrap();
         // Hold the lock as a killed replica briefly does.
         let held = File::create(dir.path().join("LOCK")).unwrap();
         flock(&held, FlockOperation::NonBlockingLockExclusive).unwrap();
-        held.write_all_at(ended.id().to_string().as_bytes(), 0).unwrap();
+        held.write_all_at(exited.id().to_string().as_bytes(), 0).unwrap();
         let mut held = Some(held);
         let mut pauses = 0;
         let pause = || {

@@ -1,5 +1,4 @@
-//! The store's second thread, which handles snapshots and metadata so that a large snapshot never delays the
-//! log.
+//! The files thread, which handles snapshots and metadata so that a large snapshot never delays the log.
 //!
 //! A job is a closure that takes ownership of its file and returns it, so a file is never shared. The queue
 //! is bounded: a caller waits for capacity, and each handle has at most one job in it.
@@ -86,7 +85,6 @@ impl Files {
         self.log_queue.check_open()?;
         let (respond, response) = oneshot::channel();
         let job: Job = Box::new(move |files_state| {
-            // The caller may have stopped waiting.
             let _ = respond.send(work(files_state));
         });
         let closed_error = || self.log_queue.check_open().err().unwrap_or(StoreError::Closed);
@@ -94,8 +92,7 @@ impl Files {
         response.await.map_err(|_| closed_error())?
     }
 
-    /// Drops `value` on the files thread, for values whose drop does file I/O. If the queue is full, drops it
-    /// on the calling thread instead.
+    /// Drops `value`, whose drop does file I/O, on the files thread, or here if the queue is full.
     pub(super) fn discard<T: Send + 'static>(&self, value: T) {
         drop(self.sender.try_send(Some(Box::new(move |_| drop(value)))));
     }
@@ -134,8 +131,7 @@ impl Files {
     }
 }
 
-/// The files thread's main loop. It runs at a low priority, because a snapshot of a large state takes
-/// seconds.
+/// The files thread's main loop. It runs at a low priority, because a large snapshot takes seconds.
 pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, log_queue: &LogQueue) {
     if let Err(error) = quorate_host::lower_thread_priority() {
         tracing::debug!(%error, "could not lower the priority of the snapshot thread");
@@ -143,7 +139,7 @@ pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<J
     while let Some(Some(job)) = jobs.blocking_recv() {
         if catch_unwind(AssertUnwindSafe(|| job(&mut files_state))).is_err() {
             log_queue.fail(StoreFault::invariant(
-                "the thread for snapshots and facts panicked",
+                "the thread for snapshots and metadata panicked",
             ));
             return;
         }

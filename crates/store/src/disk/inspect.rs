@@ -36,7 +36,7 @@ use crate::store::LogState;
 
 /// An upper bound on the size of a record without its payload. A checkpoint has 107 bytes.
 const HEAD_BYTES_MAX: usize = 128;
-/// A record ends with its CRC-32 in eight bytes: four zeros, then four that are almost never all zero.
+/// A record ends with an eight-byte checksum: four zeros, then its CRC-32, which is almost never zero.
 const CHECKSUM_BYTES: usize = 8;
 const CRC_BYTES: u64 = 4;
 /// The smallest unit that a disk writes atomically.
@@ -87,8 +87,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
             what: "all its files are missing".to_owned(),
         });
     }
-    // A chunk is created before its predecessor is flushed, so trailing empty chunks prove nothing about
-    // earlier ones.
+    // Ignore trailing empty chunks: a chunk is created before its predecessor is flushed.
     while let Some(empty) = chunks.pop_if(|chunk| chunk.bytes == 0) {
         if chunks.is_empty() && (was_opened || empty.start != 0) {
             return Err(empty.damaged(0, BEGINNING_LOST));
@@ -103,7 +102,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
         });
     };
 
-    // The tail must hold all entries of the open chunk, even if that was written with a larger chunk size.
+    // The in-memory tail must fit the open chunk, even if that was written with a larger chunk size.
     let last_chunk = chunks.last().map_or(0, |chunk| chunk.bytes);
     let tail_bytes = tail_bytes.max(usize::try_from(last_chunk).unwrap_or(usize::MAX));
     let mut replay = Replay {
@@ -205,9 +204,9 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), 
     let io_error = |error| OpenError::io("reading", &chunk.path, error);
     let file = File::open(&chunk.path).map_err(io_error)?;
     let written = chunk.bytes - trailing_zeros(&file, offset, chunk.bytes).map_err(io_error)?;
-    // No complete record ends with `CRC_BYTES` zeros.
-    let missing = chunk.bytes.saturating_sub(written.next_multiple_of(SECTOR_BYTES));
-    if written == offset || missing >= CRC_BYTES {
+    // A record ends with its CRC, so `CRC_BYTES` zeros after a sector boundary mean an unwritten sector.
+    let zeroed = chunk.bytes.saturating_sub(written.next_multiple_of(SECTOR_BYTES));
+    if written == offset || zeroed >= CRC_BYTES {
         return Ok(());
     }
     let undecodable = || chunk.damaged(offset, format!("a record cannot be decoded ({error})"));
@@ -218,13 +217,13 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), 
     let mut rest = vec![0; usize::try_from(left).unwrap_or(usize::MAX)];
     file.read_exact_at(&mut rest, offset).map_err(io_error)?;
     if error.kind() != io::ErrorKind::UnexpectedEof {
-        let lost = usize::try_from(missing).unwrap_or(0);
+        let lost = usize::try_from(zeroed).unwrap_or(0);
         return match lacks_only_its_last_bytes(&rest, lost) {
             true => Ok(()),
             false => Err(undecodable()),
         };
     }
-    if is_one_flip_away(&mut rest) {
+    if decodes_after_one_bit_flip(&mut rest) {
         let what = "a flipped bit makes its last record look unfinished";
         return Err(chunk.damaged(offset, what));
     }
@@ -242,7 +241,7 @@ impl Unfinished {
 
 /// Whether flipping one bit in the first record's header yields a complete record. Payload bits need no
 /// check, because they do not affect where the record ends.
-fn is_one_flip_away(bytes: &mut [u8]) -> bool {
+fn decodes_after_one_bit_flip(bytes: &mut [u8]) -> bool {
     (0..bytes.len().min(HEAD_BYTES_MAX) * 8).any(|bit| {
         bytes[bit / 8] ^= 1 << (bit % 8);
         let decodes = Record::decode(&*bytes).is_ok();
@@ -303,7 +302,7 @@ impl Problem {
             Self::Damage(what) => chunk.damaged(offset, what),
             Self::Newer(kind) => OpenError::NewerFormat {
                 path: chunk.path.clone(),
-                // A new entry kind comes with a new format, but this version cannot know which.
+                // The newer format number is unknown, so report the entry kind in its place.
                 found: DIRECTORY_FORMAT.max(u64::from(kind)),
                 supported: DIRECTORY_FORMAT,
             },

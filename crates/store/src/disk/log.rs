@@ -4,10 +4,10 @@
 //! thread; nothing is retried. raft-log writes and flushes on its own thread, and its own batching is
 //! disabled by a wait of zero, so the batching here needs no timer.
 //!
-//! Only reads of entries that have left the in-memory tail come here. The tail is at least as large as a
-//! chunk, so those entries are all in closed chunks. This matters because raft-log serves entries of the open
-//! chunk only from its cache, and may have evicted an entry whose position is below that of a truncated entry
-//! (older entries from a later leader). raft-log's cache is therefore disabled.
+//! The newest entries are read from an in-memory tail, not from here. That tail is at least as large as a
+//! chunk (one log file), so all reads here are of closed chunks, and raft-log's cache is disabled. This
+//! avoids a problem: raft-log serves the open chunk only from its cache, which may evict an entry that was
+//! appended after a truncation if its position is below that of a truncated entry.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -98,7 +98,6 @@ impl DiskLog {
                 Job::Read(request) => {
                     let entries = self.read(request.from, request.to, request.bytes_max)?;
                     if let Some(respond) = request.respond.take() {
-                        // The reader may have stopped waiting.
                         let _ = respond.send(Ok(entries));
                     }
                 }
@@ -123,9 +122,9 @@ impl DiskLog {
                 self.log.purge(LogPosition(*upto))
             }
             Write::Restart { at, keep } => {
-                // Truncate first, because raft-log keeps the greater of its last and its purged position. An
-                // uncommitted entry of a later term would stay last, and the next append would not follow its
-                // index.
+                // The log restarts after a snapshot at `at`. Truncate first: a purge would keep an
+                // uncommitted entry of a later term as raft-log's last position, and the next append would
+                // not follow its index.
                 let last = self.log.log_state().last().map(|last| last.0);
                 let truncated = match last > Some(*at) {
                     true => self.log.truncate(next_index(*keep)).map(drop),

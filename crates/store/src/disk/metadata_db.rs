@@ -105,17 +105,15 @@ impl DurableSled {
         Ok(sled)
     }
 
-    /// Writes a batch, durably.
     pub(super) fn write(&self, batch: sled::Batch) -> io::Result<()> {
         self.sled().apply_batch(batch)?;
         self.flush()?;
         self.file.sync_data()
     }
 
-    /// sled writes on background threads, and the thread that ends a batch wakes no waiter if it fails
-    /// (`exit_reservation` in sled 0.34.7's `pagecache/logger.rs`), so a flush could wait forever. Any later
-    /// write notices the failure and wakes the waiters, so this periodically removes a key that does not
-    /// exist.
+    /// Flushes sled, working around a hang: if a background write fails, sled wakes no waiter
+    /// (`exit_reservation` in sled 0.34.7's `pagecache/logger.rs`). Any later write notices the failure and
+    /// wakes the waiters, so this periodically removes a key that does not exist.
     fn flush(&self) -> io::Result<()> {
         let flushed = with_periodic_wake(
             WAKE_INTERVAL,
@@ -143,7 +141,7 @@ impl DurableSled {
             let body = unframe(&value)?;
             match key.as_ref() {
                 IDENTITY => stored.identity = Some(decode_identity(&body)?),
-                SNAPSHOT => stored.snapshot = Some(decode_id(body).ok_or_else(damaged)?),
+                SNAPSHOT => stored.snapshot = Some(decode_snapshot_id(body).ok_or_else(damaged)?),
                 key if key.starts_with(MEMBER) && key.len() == MEMBER.len() + 9 => {
                     // The parts of a membership are adjacent; the key's last byte is the part number.
                     let joined = members.entry(key[..key.len() - 1].to_vec()).or_default();
@@ -223,19 +221,19 @@ pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
 pub(super) fn encode_memberships(before: &[MembershipRecord], after: &[MembershipRecord]) -> sled::Batch {
     let mut batch = sled::Batch::default();
     for record in before.iter().filter(|record| !after.contains(record)) {
-        for (key, _) in member_parts(record) {
+        for (key, _) in membership_parts(record) {
             batch.remove(key);
         }
     }
     for record in after.iter().filter(|record| !before.contains(record)) {
-        for (key, value) in member_parts(record) {
+        for (key, value) in membership_parts(record) {
             batch.insert(key, value);
         }
     }
     batch
 }
 
-fn member_parts(record: &MembershipRecord) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn membership_parts(record: &MembershipRecord) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut body = Vec::new();
     encode_position(Some(record.position), &mut body);
     body.put_slice(&record.membership);
@@ -244,7 +242,7 @@ fn member_parts(record: &MembershipRecord) -> Vec<(Vec<u8>, Vec<u8>)> {
         .map(|(number, part)| {
             let mut key = MEMBER.to_vec();
             key.put_u64(record.position.index.0);
-            key.put_u8(u8::try_from(number).expect("the bound on memberships keeps the parts few"));
+            key.put_u8(u8::try_from(number).expect("a membership has fewer than 256 parts"));
             (key, frame(part))
         })
         .collect()
@@ -279,7 +277,7 @@ fn decode_identity(body: &[u8]) -> Result<IdentityFile, MetadataError> {
     })
 }
 
-fn decode_id(mut body: Bytes) -> Option<SnapshotId> {
+fn decode_snapshot_id(mut body: Bytes) -> Option<SnapshotId> {
     let last = decode_position(&mut body)?;
     let (bytes, crc) = body.split_at_checked(8)?;
     Some(SnapshotId {

@@ -1,9 +1,7 @@
-//! Detects replica data above or directly below a directory that has none, as after a restore into the root
-//! of a volume instead of its `data` directory. Starting empty there would look to clients like the loss of
-//! all data.
+//! Detects a misconfigured data directory: it is empty, but an ancestor or a direct child holds replica data,
+//! as after a restore into the root of a volume. Starting empty would look like the loss of all data.
 //!
-//! Siblings do not count: that is where other replicas, and directories that were moved away on purpose, are
-//! kept.
+//! Sibling directories are ignored, because other replicas and deliberately moved data are kept there.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -14,7 +12,7 @@ use crate::error::OpenError;
 
 /// Fails if `root` holds no replica data and a directory above or directly below it does. Changes nothing.
 pub(super) fn reject(root: &Path) -> Result<(), OpenError> {
-    // An empty replacement is prepared inside the directory that it replaces.
+    // `next.tmp` (`UNFINISHED`), where new contents are staged, is always inside a data directory.
     if holds_data(root) || root.ends_with(UNFINISHED) {
         return Ok(());
     }
@@ -59,16 +57,16 @@ fn resolve(path: &Path) -> Option<PathBuf> {
 
 /// Whether `root` belongs to a cluster, or a restore into it was interrupted.
 fn holds_data(root: &Path) -> bool {
-    let belongs = |root: &Path| {
+    let has_cluster = |root: &Path| {
         let directory = Directory::at(root);
         match directory.read_identity() {
             Ok(Some(file)) => file.identity.is_some(),
-            // A lost IDENTITY is rebuilt from facts.sled. Other programs, such as RocksDB, have a file of
-            // that name too.
+            // IDENTITY may be lost, or belong to another program such as RocksDB, so look for the metadata
+            // db.
             Ok(None) | Err(_) => directory.metadata.exists(),
         }
     };
-    belongs(root) || belongs(&root.join(NEXT)) || belongs(&root.join(UNFINISHED))
+    has_cluster(root) || has_cluster(&root.join(NEXT)) || has_cluster(&root.join(UNFINISHED))
 }
 
 #[cfg(test)]
@@ -99,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replica_does_not_start_empty_around_a_data_directory() {
+    async fn a_replica_does_not_start_empty_above_or_below_a_data_directory() {
         for (data, configured) in [
             ("v", "v/data"),
             ("v/data", "v"),
@@ -139,7 +137,7 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             restore(&dir.path().join(data));
-            fs::write(dir.path().join("IDENTITY"), "of another program").unwrap();
+            fs::write(dir.path().join("IDENTITY"), "foreign file").unwrap();
             assert_eq!(open(&dir.path().join(configured)).await, Ok(false), "{data}");
         }
         let dir = tempfile::tempdir().unwrap();

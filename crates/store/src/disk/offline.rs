@@ -1,5 +1,4 @@
-//! Inspects a data directory while no replica runs on it, with the same checks as on opening, and prepares
-//! its replacement.
+//! Inspects a data directory on which no replica is running, and prepares its replacement.
 
 use std::fs::{self, File};
 use std::io;
@@ -49,8 +48,8 @@ impl OfflineDirectory {
     /// use or is damaged. A missing or empty directory is left untouched.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         misplaced::reject(root)?;
-        let at = Directory::at(root);
-        let parts = [at.identity, at.metadata, root.join("next")];
+        let layout = Directory::at(root);
+        let parts = [layout.identity, layout.metadata, root.join("next")];
         if !parts.iter().any(|part| part.exists()) {
             // Report an unreadable directory as such, not as empty.
             return Err(match fs::read_dir(root) {
@@ -124,13 +123,13 @@ impl OfflineDirectory {
 fn copy_all(
     from: &Path,
     to: &Path,
-    wanted: impl Fn(&Path) -> bool,
+    should_copy: impl Fn(&Path) -> bool,
     copy: impl Fn(&Path, &Path) -> io::Result<()>,
 ) -> Result<(), OpenError> {
     let copied = || -> io::Result<()> {
         for file in fs::read_dir(from)? {
             let file = file?;
-            if wanted(&file.path()) {
+            if should_copy(&file.path()) {
                 copy(&file.path(), &to.join(file.file_name()))?;
             }
         }

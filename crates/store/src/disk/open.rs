@@ -186,8 +186,7 @@ fn open_metadata(directory: &Directory) -> Result<OpenedMetadata, OpenError> {
     }
 }
 
-/// Merges the identity and boot count from the `IDENTITY` file and from sled. If both have an identity, they
-/// must match.
+/// Merges the identity and boot count from `IDENTITY` and from sled. Fails if the identities differ.
 fn reconcile(
     directory: &Directory,
     file: Option<&IdentityFile>,

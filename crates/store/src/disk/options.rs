@@ -5,7 +5,7 @@
 pub struct DiskOptions {
     /// A log chunk is closed when it reaches this size. Disk space is freed in whole chunks.
     pub chunk_bytes: usize,
-    /// Bytes of the newest entries that stay in memory; at least a chunk.
+    /// How many bytes of the newest entries stay in memory. At least `chunk_bytes` are kept.
     pub tail_bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Creates directories and files that only their owner can use: they hold all keys and the token secret.
+//! Creates directories and files that only their owner can use: they hold all data and the auth token secret.
 //!
 //! raft-log and sled create their files with the process's umask, so only the enclosing directories protect
 //! those files.

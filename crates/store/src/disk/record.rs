@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! position  term u64 | leader u64 | index u64
-//! vote      term u64 | candidate u64 | elected u8
+//! vote      term u64 | node u64 | committed u8
 //! payload   kind u8 | length u32 | crc u32 of these 5 bytes | bytes
 //! ```
 //!
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_pinned() {
+    fn record_encoding_matches_the_golden_bytes() {
         let (position, payload) = from_entry(&entry(3, 7));
         let vote = LogVote(Vote {
             term: Term(2),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn encoded_entry_size_matches_the_tails_accounting() {
+    fn encoded_entry_size_is_payload_plus_entry_overhead_bytes() {
         let (position, payload) = from_entry(&entry(3, 7));
         let mut bytes = Vec::new();
         Record::Action(RaftLogAction::Append(position, payload))

@@ -23,11 +23,10 @@ use crate::identity::IdentityFile;
 pub(super) const UNFINISHED: &str = "next.tmp";
 pub(super) const NEXT: &str = "next";
 pub(super) const REPLACED_PREFIX: &str = "before-";
-/// The parts of a data directory. `IDENTITY` determines where the replaced parts go, so it moves last.
+/// The top-level entries of a data directory. `IDENTITY` names the `before-*` directory, so it moves last.
 pub(super) const PARTS: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
 
-/// Creates the directory and its subdirectories, and locks it. First completes any interrupted
-/// replacement.
+/// Creates and locks the directory, completes any interrupted replacement, and creates the subdirectories.
 pub(super) fn prepare_directory(root: &Path) -> Result<(Directory, Lock), OpenError> {
     let directory = Directory::at(root);
     make_directory(root)?;
@@ -38,8 +37,7 @@ pub(super) fn prepare_directory(root: &Path) -> Result<(Directory, Lock), OpenEr
     Ok((directory, lock))
 }
 
-/// Completes an interrupted replacement, and discards an unfinished one. Called with the lock held, before
-/// the directory is read.
+/// Moves a complete `next` into place and discards a `next.tmp`. Call it under the lock, before any read.
 pub(super) fn recover(directory: &Directory) -> Result<(), OpenError> {
     let (next, unfinished) = (directory.root.join(NEXT), directory.root.join(UNFINISHED));
     if next.exists() {

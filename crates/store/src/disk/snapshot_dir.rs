@@ -12,7 +12,6 @@ use crate::snapshot::{ReadError, Snapshot, verify};
 
 /// A file is flushed after this many written bytes.
 pub(super) const FLUSH_BYTES: u64 = 4 * 1024 * 1024;
-/// For sequential reads of whole files.
 pub(super) const READ_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The snapshot directory, owned by the files thread.
@@ -20,7 +19,7 @@ pub(super) struct SnapshotFiles {
     pub(super) directory: PathBuf,
     pub(super) newest: Option<PathBuf>,
     /// The last handle number issued. It identifies temporary files and incoming transfers.
-    handles: u64,
+    last_handle: u64,
     /// The handle number of the snapshot transfer that is being received, or 0.
     pub(super) inbox: u64,
 }
@@ -41,7 +40,7 @@ pub(super) fn scan(directory: &Path) -> io::Result<SnapshotScan> {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("tmp") => scan.stale.push(path),
             Some("snap") => match verify(BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&path)?)) {
-                Ok(snapshot) => scan.found(snapshot, path),
+                Ok(snapshot) => scan.add(snapshot, path),
                 Err(ReadError::Bad(error)) => scan.damaged.push((path, error)),
                 Err(ReadError::Io(error)) => return Err(error),
             },
@@ -58,7 +57,7 @@ impl SnapshotScan {
         self.newest.is_none() && self.damaged.is_empty()
     }
 
-    fn found(&mut self, snapshot: Snapshot, path: PathBuf) {
+    fn add(&mut self, snapshot: Snapshot, path: PathBuf) {
         match &self.newest {
             Some((newest, _)) if newest.id.last > snapshot.id.last => self.stale.push(path),
             _ => {
@@ -84,14 +83,14 @@ impl SnapshotFiles {
         Ok(Self {
             directory,
             newest: scan.newest.as_ref().map(|(_, path)| path.clone()),
-            handles: 0,
+            last_handle: 0,
             inbox: 0,
         })
     }
 
     pub(super) fn next_handle(&mut self) -> u64 {
-        self.handles += 1;
-        self.handles
+        self.last_handle += 1;
+        self.last_handle
     }
 }
 

@@ -10,8 +10,7 @@ use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
-/// Entries that an empty directory may have: leftovers of an earlier attempt, and what some file systems
-/// create.
+/// Entries that an empty directory may have: leftovers of an earlier attempt, and `lost+found`.
 const IGNORED_ENTRIES: [&str; 3] = ["LOCK", UNFINISHED, "lost+found"];
 
 /// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
@@ -146,7 +145,7 @@ mod tests {
     }
 
     /// A directory with old parts, and a complete `next`.
-    fn with_next(root: &Path) {
+    fn write_old_and_next(root: &Path) {
         for name in &PARTS[..3] {
             write_marker(root, name, "old");
             write_marker(&root.join(NEXT), name, "new");
@@ -167,7 +166,7 @@ mod tests {
         for done in 0..=moves {
             let dir = tempfile::tempdir().unwrap();
             let root = dir.path();
-            with_next(root);
+            write_old_and_next(root);
             let aside = root.join(format!("before-{}", ClusterId(2)));
             for step in 0..done {
                 let part = PARTS[step / 2];
@@ -199,7 +198,7 @@ mod tests {
     fn an_interrupted_replacement_by_an_empty_directory_is_completed() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path();
-        with_next(root);
+        write_old_and_next(root);
         let empty = IdentityFile {
             incarnation: Incarnation(7),
             ..IdentityFile::default()
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_directory_is_discarded_and_never_looks_new() {
+    fn interrupted_restore_fails_to_open_and_its_staging_directory_is_discarded() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("data");
         fs::create_dir_all(root.join(UNFINISHED)).unwrap();
@@ -229,7 +228,7 @@ mod tests {
         drop(new);
         assert!(!root.join(UNFINISHED).exists(), "drop removes next.tmp");
         fs::create_dir(root.join(UNFINISHED)).unwrap();
-        with_next(&root);
+        write_old_and_next(&root);
         recover(&Directory::at(&root)).unwrap();
         assert!(!root.join(UNFINISHED).exists(), "recovery removes next.tmp");
     }

@@ -39,15 +39,14 @@ pub fn catches_panics() -> bool {
         .is_some_and(|name| [LOG_THREAD, FILES_THREAD].contains(&name))
 }
 
-/// A [`Store`] in a data directory. Dropping it without [`Store::close`] also closes it, and blocks until
-/// that is done.
+/// A [`Store`] in a data directory. Dropping it without [`Store::close`] blocks until it has closed.
 pub struct DiskStore {
     log_queue: Arc<LogQueue>,
     files: Files,
     shared: Arc<Shared>,
     /// Empty once the threads have been joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Never changes. It closes when both threads have exited.
+    /// No value is ever sent; the channel closes when both threads have exited.
     threads_exited: watch::Receiver<()>,
 }
 
@@ -82,7 +81,7 @@ impl DiskStore {
     fn join(&self) {
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for thread in threads {
-            // A callback may own the store, and drop it on the thread that runs the callback.
+            // Skip the current thread: a write callback that owns the store may drop it on the log thread.
             if thread.thread().id() == thread::current().id() {
                 continue;
             }
@@ -221,6 +220,7 @@ impl Store for DiskStore {
         })
     }
 
+    /// Returns the directory's metadata.
     fn facts(&self) -> StoreMetadata {
         self.shared.metadata()
     }

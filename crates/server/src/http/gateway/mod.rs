@@ -53,7 +53,7 @@ pub(super) fn router(routes: MeteredRoutes, message_bytes_max: usize) -> Router 
     let gateway = Gateway {
         routes,
         methods,
-        // Base64 adds a third; the rest is for field names.
+        // Allow twice the protobuf size: base64 adds a third, and field names add more.
         json_bytes_max: message_bytes_max.saturating_mul(2),
         budget: Arc::new(Semaphore::new(GATEWAY_BUDGET_BYTES)),
     };
@@ -123,7 +123,8 @@ fn grpc_request(parts: Parts, path: &'static str, body: Body) -> Request {
     *request.uri_mut() = Uri::from_static(path);
     *request.headers_mut() = metadata(&parts.headers);
     *request.extensions_mut() = parts.extensions;
-    // HTTP clients close connections at will, so closing this connection must not expire a lease early.
+    // Hide the connection from the lease service, which revokes a lease early when its connection breaks:
+    // HTTP clients close connections at will.
     request.extensions_mut().remove::<Connection>();
     request
 }
@@ -143,8 +144,8 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-/// Streams one chunk per line. As in etcd, the headers wait for the first line, so that an early error sets
-/// the HTTP status.
+/// Streams one JSON line per message. As in etcd, the HTTP headers are sent only with the first line, so that
+/// an early error sets the HTTP status.
 async fn streamed(mut responses: Responses) -> Response {
     let first = match responses.line().await {
         Ok(first) => first,

@@ -1,4 +1,4 @@
-//! Rewrites spellings that etcd's gateway accepts and the JSON parser does not.
+//! Rewrites JSON values that etcd's gateway accepts but the protobuf JSON parser rejects.
 
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
@@ -25,9 +25,9 @@ pub(super) fn normalize(json: &mut Value, descriptor: &MessageDescriptor) {
 fn normalize_field(value: &mut Value, kind: &Kind) {
     match (kind, &mut *value) {
         (Kind::Message(descriptor), message) => normalize(message, descriptor),
-        // base64(1) and the MIME encoders of Python, Ruby and Java break lines.
+        // Remove the line breaks that base64(1) and the MIME encoders of Python, Ruby and Java insert.
         (Kind::Bytes, Value::String(text)) => text.retain(|c| !matches!(c, '\r' | '\n')),
-        // A double that was printed into a string, such as "60.0" or "1e+06".
+        // Convert a whole number that was printed as a double, such as "60.0" or "1e+06".
         (Kind::Int64 | Kind::Uint64, Value::String(text)) => {
             if let Ok(number) = text.parse::<f64>()
                 && number.fract() == 0.0

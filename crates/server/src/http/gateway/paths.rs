@@ -1,4 +1,4 @@
-//! The paths of etcd's gateway.
+//! Maps the URL paths of etcd's JSON gateway to gRPC methods.
 
 /// Each path below `/v3/`, and its gRPC method.
 pub(super) const PATHS: &[(&str, &str)] = &[

@@ -13,10 +13,9 @@ use super::normalize::normalize;
 /// object, and happens before authentication.
 const JSON_ITEMS_MAX: usize = 65_536;
 
-/// Reads a sequence of JSON objects from one body.
 pub(super) struct Requests {
     body: BodyDataStream,
-    /// Received and not yet scanned.
+    /// Bytes that were received but not yet scanned.
     chunk: Bytes,
     descriptor: MessageDescriptor,
     json_bytes_max: usize,
@@ -113,7 +112,7 @@ fn encode(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> 
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut parser = serde_json::Deserializer::from_slice(json);
     let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut parser, &options)
-        // Only a request with an unusual spelling is parsed twice.
+        // Retry after rewriting the values that only etcd's more lenient parser accepts.
         .or_else(|_| {
             let mut json = serde_json::from_slice(json)?;
             normalize(&mut json, descriptor);
@@ -135,8 +134,8 @@ mod tests {
     use super::*;
     use crate::descriptors;
 
-    async fn names(json: &str, piece: usize) -> Result<Vec<String>, Code> {
-        let chunks = json.as_bytes().chunks(piece);
+    async fn names(json: &str, chunk_size: usize) -> Result<Vec<String>, Code> {
+        let chunks = json.as_bytes().chunks(chunk_size);
         let chunks: Vec<Result<_, Infallible>> = chunks.map(|chunk| Ok(chunk.to_vec())).collect();
         let body = Body::from_stream(futures_util::stream::iter(chunks));
         let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.AuthUserGetRequest");
@@ -175,8 +174,8 @@ mod tests {
         ];
         for (json, want) in cases {
             let want = want.map(|names| names.into_iter().map(String::from).collect::<Vec<_>>());
-            for piece in [1, 5, 1_000] {
-                assert_eq!(names(json, piece).await, want, "{json}");
+            for chunk_size in [1, 5, 1_000] {
+                assert_eq!(names(json, chunk_size).await, want, "{json}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Reads gRPC responses and writes them, and errors, as JSON in the shapes of etcd 3.5.
+//! Reads gRPC responses and writes them, and errors, as JSON in the format of etcd 3.5.
 
 use std::sync::Arc;
 
@@ -16,10 +16,9 @@ use tonic::{Code, Status};
 
 use crate::limits::{GATEWAY_BUDGET_WAIT_MAX, GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_SMALL_RESPONSE_BYTES};
 
-/// The compression flag and the length.
+/// A gRPC frame starts with a compression flag and a length.
 const FRAME_HEADER_BYTES: usize = 5;
 
-/// The responses of one gRPC call.
 pub(super) struct Responses {
     body: Body,
     buffer: BytesMut,
@@ -57,7 +56,6 @@ impl Responses {
         }
     }
 
-    /// The only response of a unary call.
     pub(super) async fn unary(mut self) -> Result<Bytes, Status> {
         let json = self.next(["", ""]).await?;
         // Read on to the trailers, so that an error status after the message is reported.
@@ -70,8 +68,8 @@ impl Responses {
         self.next(["{\"result\":", "}\n"]).await
     }
 
-    /// The next message as JSON, between the prefix and the suffix in `around`.
-    async fn next(&mut self, around: [&'static str; 2]) -> Result<Option<Bytes>, Status> {
+    /// Returns the next message as JSON, wrapped in `affixes`: a prefix and a suffix.
+    async fn next(&mut self, affixes: [&'static str; 2]) -> Result<Option<Bytes>, Status> {
         if !self.fill(FRAME_HEADER_BYTES).await? {
             return Ok(None);
         }
@@ -89,10 +87,10 @@ impl Responses {
         }
         let descriptor = self.descriptor.clone();
         let Some(share) = share else {
-            return Ok(Some(convert(descriptor, message, around)?.into()));
+            return Ok(Some(convert(descriptor, message, affixes)?.into()));
         };
         let converted = spawn_blocking(move || {
-            let text = convert(descriptor, message, around)?;
+            let text = convert(descriptor, message, affixes)?;
             Ok(Some(Bytes::from_owner(Json { text, _share: share })))
         });
         converted.await.map_err(internal)?

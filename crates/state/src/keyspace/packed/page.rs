@@ -45,7 +45,6 @@ pub(crate) struct EncodedRow<'a> {
     rest: &'a [u8],
 }
 
-/// The size of a row offset, and of the row count.
 const OFFSET_BYTES: usize = 2;
 
 impl<'a> EncodedRow<'a> {
@@ -72,7 +71,7 @@ impl<'a> EncodedRow<'a> {
     }
 
     fn write(self, shared: usize, out: &mut Vec<u8>) {
-        write(out, (self.key_length() - shared) as u64);
+        write_varint(out, (self.key_length() - shared) as u64);
         let [first, second] = self.key;
         let in_first = shared.min(first.len());
         out.extend_from_slice(&first[in_first..]);
@@ -107,7 +106,7 @@ impl Page {
     pub(crate) fn new(rows: &[EncodedRow<'_>]) -> Self {
         let shared = shared_prefix_len(rows);
         let mut bytes = Vec::with_capacity(size(rows));
-        write(&mut bytes, shared as u64);
+        write_varint(&mut bytes, shared as u64);
         if let Some(first) = rows.first() {
             bytes.extend(first.key.into_iter().flatten().take(shared));
         }
@@ -131,8 +130,7 @@ impl Page {
         page
     }
 
-    /// Returns a copy with `new` inserted at index `at`. If `replaced` is true, the row at that index is
-    /// removed.
+    /// Returns a copy with `new` inserted at index `at`. If `replaced`, the old row at `at` is removed.
     pub(crate) fn edited(&self, at: usize, replaced: bool, new: Option<EncodedRow<'_>>) -> Self {
         let (shared, area) = self.areas();
         let next = at + usize::from(replaced);
@@ -141,8 +139,8 @@ impl Page {
             rows.splice(at..next, new);
             return Self::new(&rows);
         }
-        let (rows, end) = (self.len(), end(area));
-        let (from, to) = (start(area, at), start(area, next));
+        let (rows, end) = (self.len(), rows_end(area));
+        let (from, to) = (row_start(area, at), row_start(area, next));
         let length = self.body.len() + new.map_or(0, |new| new.size(shared.len()));
         let mut bytes = Vec::with_capacity(length);
         bytes.extend_from_slice(&self.body[..self.body.len() - area.len() + from]);
@@ -157,7 +155,7 @@ impl Page {
             write_offset(&mut bytes, from);
         }
         for row in next..rows {
-            write_offset(&mut bytes, start(area, row) - to + from + added);
+            write_offset(&mut bytes, row_start(area, row) - to + from + added);
         }
         write_offset(&mut bytes, at + usize::from(new.is_some()) + rows - next);
         Self::from_body(bytes)
@@ -185,7 +183,7 @@ impl Page {
     }
 
     pub(crate) fn len(&self) -> usize {
-        count(&self.body)
+        row_count(&self.body)
     }
 
     /// The row at `at`, and its key.
@@ -196,7 +194,7 @@ impl Page {
 
     fn encoded_row(&self, at: usize) -> EncodedRow<'_> {
         let (shared, area) = self.areas();
-        let (key, rest) = split_key(&area[start(area, at)..start(area, at + 1)]);
+        let (key, rest) = split_key(&area[row_start(area, at)..row_start(area, at + 1)]);
         EncodedRow {
             key: [shared, key],
             rest,
@@ -227,7 +225,7 @@ impl Page {
     /// The index of a key, or the index at which it would be inserted.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let (shared, area) = self.areas();
-        let (mut from, mut to, end) = (0, self.len(), end(area));
+        let (mut from, mut to, end) = (0, self.len(), rows_end(area));
         let Some(rest) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { to });
         };
@@ -252,20 +250,18 @@ fn read_offset(area: &[u8], at: usize) -> usize {
     usize::from(u16::from_be_bytes([area[at], area[at + 1]]))
 }
 
-/// The row count, from the last two bytes.
-fn count(area: &[u8]) -> usize {
+fn row_count(area: &[u8]) -> usize {
     read_offset(area, area.len() - OFFSET_BYTES)
 }
 
-/// The offset at which the rows end.
-fn end(area: &[u8]) -> usize {
-    area.len() - OFFSET_BYTES * (count(area) + 1)
+fn rows_end(area: &[u8]) -> usize {
+    area.len() - OFFSET_BYTES * (row_count(area) + 1)
 }
 
 /// The offset of the row at index `at`, or the end of the rows if there is none.
-fn start(area: &[u8], at: usize) -> usize {
-    match end(area) {
-        end if at < count(area) => read_offset(area, end + OFFSET_BYTES * at),
+fn row_start(area: &[u8], at: usize) -> usize {
+    match rows_end(area) {
+        end if at < row_count(area) => read_offset(area, end + OFFSET_BYTES * at),
         end => end,
     }
 }
@@ -281,16 +277,16 @@ pub(crate) fn encode(row: &Row) -> Vec<u8> {
     let length = numbers.into_iter().map(varint_len).sum::<usize>();
     let mut bytes = Vec::with_capacity(length + row.value.len());
     for number in numbers {
-        write(&mut bytes, number);
+        write_varint(&mut bytes, number);
     }
     bytes.extend_from_slice(&row.value);
     bytes
 }
 
 fn decode(mut rest: &[u8]) -> RowRef<'_> {
-    let created = read(&mut rest);
-    let modified = created.wrapping_add(read(&mut rest));
-    let version = read(&mut rest);
+    let created = read_varint(&mut rest);
+    let modified = created.wrapping_add(read_varint(&mut rest));
+    let version = read_varint(&mut rest);
     RowRef {
         value: rest,
         create_revision: Revision(created),
@@ -302,12 +298,12 @@ fn decode(mut rest: &[u8]) -> RowRef<'_> {
 
 /// Splits a length-prefixed key from the bytes that follow it.
 fn split_key(mut bytes: &[u8]) -> (&[u8], &[u8]) {
-    let length = read(&mut bytes);
+    let length = read_varint(&mut bytes);
     bytes.split_at(length as usize)
 }
 
 /// Writes a LEB128 varint.
-fn write(out: &mut Vec<u8>, mut number: u64) {
+fn write_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -319,8 +315,7 @@ fn varint_len(number: u64) -> usize {
     number.checked_ilog2().unwrap_or(0) as usize / 7 + 1
 }
 
-/// Reads a varint from the front of `bytes`.
-fn read(bytes: &mut &[u8]) -> u64 {
+fn read_varint(bytes: &mut &[u8]) -> u64 {
     let (mut number, mut shift) = (0, 0);
     while let Some((byte, rest)) = bytes.split_first() {
         *bytes = rest;
@@ -336,11 +331,11 @@ fn read(bytes: &mut &[u8]) -> u64 {
 /// Packs the first bytes of a key into big-endian `u64`s, which compare quickly and in byte order.
 fn head([first, second]: SplitKey<'_>) -> Head {
     let mut words = [[0; 8]; 3];
-    let known = words.as_flattened_mut();
-    let in_first = first.len().min(known.len());
-    let in_second = second.len().min(known.len() - in_first);
-    known[..in_first].copy_from_slice(&first[..in_first]);
-    known[in_first..in_first + in_second].copy_from_slice(&second[..in_second]);
+    let bytes = words.as_flattened_mut();
+    let in_first = first.len().min(bytes.len());
+    let in_second = second.len().min(bytes.len() - in_first);
+    bytes[..in_first].copy_from_slice(&first[..in_first]);
+    bytes[in_first..in_first + in_second].copy_from_slice(&second[..in_second]);
     words.map(u64::from_be_bytes)
 }
 

@@ -53,7 +53,6 @@ fn packed_rows_round_trip() {
     }
 }
 
-/// Checks the invariants of every page.
 fn check_pages(packed: &Packed) {
     let mut last: Option<Vec<u8>> = None;
     for page in packed.pages.iter() {
@@ -166,7 +165,7 @@ fn pages_are_ordered_by_their_first_keys() {
 }
 
 #[test]
-fn pages_are_well_filled_whatever_the_order() {
+fn pages_are_well_filled_for_any_insertion_order() {
     const ROWS: u32 = 20_000;
     let fill = |order: &dyn Fn(u32) -> (u32, u64)| {
         let mut packed = Packed::default();
@@ -208,9 +207,8 @@ fn common_key_prefix_is_stored_once_per_page() {
         put(&mut packed, &Bytes::from(key), &row(&[7; 10], 1, 1, 1));
     }
     let page_bytes: usize = packed.pages.iter().map(|page| page.size()).sum();
-    // A row takes its value, three numbers, its key suffix with a length, its offset, and a share of the
-    // page's prefix.
-    assert!(page_bytes < ROWS * 20, "{} for each row", page_bytes / ROWS);
+    // A row needs its value, three varints, its key suffix and length, its offset, and a share of the prefix.
+    assert!(page_bytes < ROWS * 20, "{} bytes per row", page_bytes / ROWS);
 }
 
 #[test]
@@ -228,7 +226,7 @@ fn small_pages_are_merged() {
     assert_eq!(packed.row_count(), 200);
     assert!(
         packed.pages.len() * 10 < pages,
-        "{} of {pages}",
+        "{} of {pages} pages remain",
         packed.pages.len()
     );
 }
@@ -250,7 +248,12 @@ fn drained_pages_are_freed() {
     let first: Vec<_> = drained.by_ref().take(half).collect();
     assert_eq!(first, all[..half]);
     drop((first, all));
-    assert!(kept() <= pages.len() / 2 + 1, "{} of {}", kept(), pages.len());
+    assert!(
+        kept() <= pages.len() / 2 + 1,
+        "{} of {} live",
+        kept(),
+        pages.len()
+    );
     assert_eq!(drained.count(), 10_000 - half);
     assert_eq!(kept(), 0);
 }

@@ -11,22 +11,21 @@ use crate::log_view::Lookup;
 use crate::log_view::sample::{at, entries};
 use crate::store::{Entry, Store, Vote};
 
-const CHUNK: usize = 700;
+const CHUNK_BYTES: usize = 700;
 
-/// Waits until `write` is durable. Writes that were flushed together would share one commit record.
+/// Waits until `write` is durable, so that each write gets its own flush and the layout is deterministic.
 async fn durable(write: impl FnOnce(crate::Done)) {
     let (done, receiver) = tokio::sync::oneshot::channel();
     write(Box::new(|result| done.send(result).unwrap()));
     receiver.await.unwrap().unwrap();
 }
 
-/// A cleanly closed log of three chunks with every kind of record. Returns its directories and the chunks'
-/// paths.
+/// Builds a log of three chunks with every kind of record. Returns the data, log and chunk paths.
 async fn sample() -> (tempfile::TempDir, PathBuf, Vec<PathBuf>) {
     let dir = tempfile::tempdir().unwrap();
     let options = DiskOptions {
-        chunk_bytes: CHUNK,
-        tail_bytes: CHUNK,
+        chunk_bytes: CHUNK_BYTES,
+        tail_bytes: CHUNK_BYTES,
     };
     let store = DiskStore::open(dir.path(), options).await.unwrap();
     let vote = |term, committed| Vote {
@@ -61,7 +60,6 @@ fn read_log(log: &Path) -> Result<(LogState, Vec<Entry>), OpenError> {
     inspect(log, true, usize::MAX).map(|inspected| contents(&inspected.view))
 }
 
-/// Flips every bit of every chunk, one at a time.
 fn flip_every_bit(log: &Path) {
     assert!(read_log(log).is_ok());
     for Chunk { path, .. } in list_chunks(log).unwrap() {
@@ -95,7 +93,7 @@ async fn no_flipped_bit_goes_unnoticed() {
 
 quorate_types::when_sabotage! {
     #[tokio::test]
-    async fn an_accepted_torn_tail_would_be_noticed() {
+    async fn bit_flip_test_detects_the_injected_bug_of_accepting_any_torn_tail() {
         use quorate_types::sabotage::{Bug, with};
         let (_dir, log, _) = sample().await;
         let result = std::panic::catch_unwind(|| with(Bug::TornTailAccepted, || flip_every_bit(&log)));
@@ -194,32 +192,32 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
     store.close().await;
     let path = list_chunks(&log).unwrap().remove(0).path;
     let intact = fs::read(&path).unwrap();
-    let second = intact.len() - 3045;
-    let lose = |from: usize, flipped: usize| {
+    let second_offset = intact.len() - 3045;
+    let zero_and_flip = |from: usize, flipped: usize| {
         let mut bytes = intact.clone();
         bytes[from..].fill(0);
         bytes[flipped] ^= 1;
         fs::write(&path, bytes).unwrap();
         inspect(&log, true, usize::MAX)
     };
-    for from in (second + 1..intact.len() - 16).filter(|from| from % 512 == 0) {
-        let found = lose(from, from - 1).unwrap();
+    for from in (second_offset + 1..intact.len() - 16).filter(|from| from % 512 == 0) {
+        let found = zero_and_flip(from, from - 1).unwrap();
         assert_eq!(found.view.state().last, Some(at(1, 0)), "from {from}");
         assert_eq!(
             found.unfinished.map(|unfinished| unfinished.offset),
-            Some(second as u64)
+            Some(second_offset as u64)
         );
     }
     assert!(
-        lose(second - 600, second - 601).is_ok(),
+        zero_and_flip(second_offset - 600, second_offset - 601).is_ok(),
         "both entries may have been in one flush"
     );
     assert!(
-        lose(intact.len(), second + 100).is_err(),
+        zero_and_flip(intact.len(), second_offset + 100).is_err(),
         "without trailing zeros, it is damage"
     );
 
-    drop(lose(second / 512 * 512 + 1024, second + 1));
+    drop(zero_and_flip(second_offset / 512 * 512 + 1024, second_offset + 1));
     let store = DiskStore::open(dir.path(), DiskOptions::default()).await.unwrap();
     store.append(vec![large(1)], Box::new(|result| result.unwrap()));
     store.close().await;
@@ -229,7 +227,7 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
 /// A power cut can zero a last block that holds only a few bytes. Some checksums end with zeros anyway, and a
 /// flipped bit must not be mistaken for such a loss.
 #[tokio::test]
-async fn a_last_block_of_a_few_bytes_may_be_lost() {
+async fn a_zeroed_short_last_block_is_distinguished_from_a_flipped_bit() {
     let dir = tempfile::tempdir().unwrap();
     DiskStore::open(dir.path(), DiskOptions::default())
         .await
@@ -255,11 +253,11 @@ async fn a_last_block_of_a_few_bytes_may_be_lost() {
             chunk
         };
         let mut chunk = with_payload(2 * 512 + lost - with_payload(0).len());
-        let ones: u32 = chunk[2 * 512..].iter().map(|byte| byte.count_ones()).sum();
+        let lost_bits: u32 = chunk[2 * 512..].iter().map(|byte| byte.count_ones()).sum();
         chunk[2 * 512..].fill(0);
         fs::write(&path, &chunk).unwrap();
         let found = inspect(&log, true, usize::MAX).map(|found| found.unfinished.map(|end| end.offset));
-        match ones {
+        match lost_bits {
             0 => {
                 assert_eq!(found.unwrap(), None, "{lost}, {number}: no bit lost");
                 flip_every_bit(&log);

@@ -17,7 +17,6 @@ use crate::snapshot::{Frame, FrameReader, ReadError, Snapshot, SnapshotReader, d
 /// The maximum size of one raw read.
 const RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The handle of a snapshot that is being read.
 pub(in crate::disk) struct Reader {
     files: Files,
     snapshot: Snapshot,
@@ -36,7 +35,7 @@ enum Cursor {
 }
 
 impl Reader {
-    /// `None` when there is no snapshot.
+    /// Opens the newest snapshot. Returns `None` if there is none.
     pub(in crate::disk) async fn open(files: Files) -> Result<Option<Self>, StoreError> {
         let job_files = files.clone();
         let opened = files

@@ -148,8 +148,7 @@ impl SnapshotInbox for Inbox {
                             files_state.snapshots.inbox = 0;
                             let installed = install(files_state, &files, &path, snapshot);
                             if installed.is_err() {
-                                // The file is useless now. If removing it fails, the next transfer removes
-                                // it.
+                                // If this removal fails, the next transfer removes the file.
                                 let _ = fs::remove_file(&path);
                             }
                             installed

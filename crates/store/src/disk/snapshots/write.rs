@@ -14,13 +14,13 @@ use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
 /// A file that is removed on drop, unless it has been renamed.
-struct Temporary {
+struct TempFile {
     path: PathBuf,
     file: File,
     unflushed: u64,
 }
 
-impl Temporary {
+impl TempFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let written = self.file.write_all(bytes).and_then(|()| {
             self.unflushed += bytes.len() as u64;
@@ -34,21 +34,21 @@ impl Temporary {
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TempFile {
     fn drop(&mut self) {
         // This fails harmlessly after a rename. After any other failure, the next opening removes the file.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-struct Writing {
-    temporary: Temporary,
+struct WriteState {
+    temporary: TempFile,
     encoder: Encoder,
     /// Encoded bytes that have not been written yet. Empty between jobs.
     bytes: Vec<u8>,
 }
 
-impl Writing {
+impl WriteState {
     fn write(&mut self) -> Result<(), SnapshotError> {
         self.temporary.write(&self.bytes)?;
         self.bytes.clear();
@@ -56,10 +56,9 @@ impl Writing {
     }
 }
 
-/// The handle of a snapshot that is being written.
 pub(in crate::disk) struct Writer {
     files: Files,
-    writing: Option<Writing>,
+    writing: Option<WriteState>,
 }
 
 impl Writer {
@@ -70,14 +69,14 @@ impl Writer {
                 let path = files_state.snapshots.directory.join(format!("{number}.tmp"));
                 let file =
                     permissions::create_file(&path).map_err(|error| SnapshotError::io(&path, error))?;
-                let temporary = Temporary {
+                let temporary = TempFile {
                     path,
                     file,
                     unflushed: 0,
                 };
                 let mut bytes = Vec::new();
                 let encoder = Encoder::new(meta, &mut bytes);
-                let mut writing = Writing {
+                let mut writing = WriteState {
                     temporary,
                     encoder,
                     bytes,
@@ -118,7 +117,7 @@ impl SnapshotWriter for Writer {
             let writing = self.writing.take().ok_or(SnapshotError::Cancelled)?;
             let files = self.files.clone();
             let finished = self.files.run(move |files_state| {
-                let Writing {
+                let WriteState {
                     mut temporary,
                     encoder,
                     mut bytes,
