@@ -11,7 +11,7 @@ const KEYS_PER_BATCH: i64 = 2_500;
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
-fn a_large_delete_and_compaction_depose_no_leader() {
+fn a_large_delete_and_compaction_cause_no_leader_change() {
     run_with_stable_leader(STALL, async |stable| {
         let cluster = TestCluster::with(3, |plan| plan.argument("--max-txn-ops=2500")).await;
         let address = format!("http://{}", cluster.leader().await.client_address());

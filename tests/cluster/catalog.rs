@@ -18,7 +18,10 @@ async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
             create_collection(&client, &name, 1).await;
             let revision = catalog.refresh().await.unwrap();
             assert!(catalog.status().revision >= revision);
-            let known = catalog.collection("", &name).unwrap().expect("it is cached");
+            let known = catalog
+                .collection("", &name)
+                .unwrap()
+                .expect("the collection is cached");
             let drop = v1::DropCollectionRequest {
                 name: name.clone(),
                 ..Default::default()

@@ -1,4 +1,4 @@
-//! Replicas that crash or hang under load.
+//! Tests that clients lose no writes and see no errors when replicas crash or hang under load.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
 }
 
 #[test]
-fn kill_9_of_a_follower_is_not_noticed() {
+fn kill_9_of_a_follower_fails_no_call_and_keeps_the_leader() {
     run_with_stable_leader(STALL, async |stable| {
         let cluster = TestCluster::start(3).await;
         let load = cluster.load("follower").await;
@@ -96,7 +96,7 @@ async fn paused_leader_is_replaced_and_resumes_harmlessly() {
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
-fn a_follower_that_hangs_is_not_noticed() {
+fn a_follower_that_hangs_fails_no_call_and_keeps_the_leader() {
     run_with_stable_leader(STALL_LAN, async |stable| {
         let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
         let load = cluster.load("hanging").await;
@@ -148,17 +148,17 @@ async fn sessions_outlive_the_leader_that_opened_them() {
         let session = client.session(worker, Duration::from_secs(30));
         sessions.push(session.open().await.unwrap());
     }
-    let known = || async {
+    let session_ids = || async {
         let request = v1::ListSessionsRequest::default();
         let listed = client.sessions().list(request).await.unwrap().sessions;
-        let mut known: Vec<_> = listed
+        let mut session_ids: Vec<_> = listed
             .iter()
             .map(|session| (session.session_id, session.epoch))
             .collect();
-        known.sort_unstable();
-        known
+        session_ids.sort_unstable();
+        session_ids
     };
-    let before = known().await;
+    let before = session_ids().await;
     let mut opened: Vec<_> = sessions
         .iter()
         .map(|session| (session.id(), session.epoch().0))
@@ -177,7 +177,7 @@ async fn sessions_outlive_the_leader_that_opened_them() {
         wait_for_exit(leader).await;
         cluster.restart(leader).await;
         assert_eq!(
-            known().await,
+            session_ids().await,
             before,
             "no session was lost, and none changed its epoch"
         );
@@ -185,6 +185,6 @@ async fn sessions_outlive_the_leader_that_opened_them() {
     for session in sessions {
         session.close().await.unwrap();
     }
-    assert_eq!(known().await, []);
+    assert_eq!(session_ids().await, []);
     client.close().await;
 }

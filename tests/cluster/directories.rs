@@ -27,9 +27,8 @@ use crate::support::{
     PROGRAM, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
 };
 
-const RECORD: &str = "RECORD_DIRECTORIES";
-/// The name of the file in each archive that holds the content digest.
-const DIGEST: &str = "content";
+const RECORD_ENV: &str = "RECORD_DIRECTORIES";
+const DIGEST_FILE: &str = "content";
 const KEYS: usize = 30;
 
 fn archives() -> PathBuf {
@@ -71,11 +70,11 @@ async fn fill(cluster: &TestCluster, client: &Client) {
     states.wait_for(|state| state.grant().is_some()).await.unwrap();
     candidate.resign().await.unwrap();
     let mut leases = LeaseClient::new(channel(&cluster.seeds()[0]));
-    let century = LeaseGrantRequest {
+    let long_lease = LeaseGrantRequest {
         ttl: 3_000_000_000,
         id: 7,
     };
-    leases.lease_grant(century).await.unwrap();
+    leases.lease_grant(long_lease).await.unwrap();
     let mut keys = KvClient::new(channel(&cluster.seeds()[0]));
     for number in 0..KEYS {
         let put = PutRequest {
@@ -119,7 +118,7 @@ async fn record(name: &str) {
         terminate(process).await;
         fs::remove_file(process.log_path()).unwrap();
     }
-    fs::write(path.join(DIGEST), digest).unwrap();
+    fs::write(path.join(DIGEST_FILE), digest).unwrap();
     let archive = archives().join(format!("{name}.tar.gz"));
     assert!(
         !archive.exists(),
@@ -135,7 +134,7 @@ async fn record(name: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_earlier_builds_open_with_all_their_data() {
-    if let Some(name) = env::var(RECORD).ok().filter(|name| !name.is_empty()) {
+    if let Some(name) = env::var(RECORD_ENV).ok().filter(|name| !name.is_empty()) {
         record(&name).await;
     }
     let mut count = 0;
@@ -144,7 +143,7 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
         println!("{}", archive.display());
         let directory = test_dir();
         tar(&["-xzf"], &archive, directory.path());
-        let want = fs::read_to_string(directory.path().join(DIGEST)).unwrap();
+        let want = fs::read_to_string(directory.path().join(DIGEST_FILE)).unwrap();
 
         let cluster = TestCluster::within(directory, 3, frequent_snapshots).await;
         let client = cluster.client().unwrap();

@@ -191,7 +191,6 @@ impl SingleReplica {
 
 impl Drop for SingleReplica {
     fn drop(&mut self) {
-        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -214,7 +213,7 @@ pub(crate) fn recover<'a>(data_dir: &'a Path, name: &'a str) -> [&'a str; 6] {
 /// unchanged or fully recovered.
 fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
     const KILLS: u32 = 25;
-    let mut ends = BTreeSet::new();
+    let mut log_ends = BTreeSet::new();
     let mut duration = Duration::ZERO;
     // The first run is not killed, and measures how long a recovery takes.
     for number in 0..KILLS {
@@ -233,15 +232,15 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
             .unwrap();
         if number > 0 {
             std::thread::sleep(duration * (number - 1) / KILLS);
-            // The process may have exited already.
             let _ = child.kill();
         }
         child.wait().unwrap();
         duration = duration.max(began.elapsed());
+        // Without `--yes`, the command only prints its plan, which includes the end of the log.
         let stderr = expect_failure(2, &recover);
         let end = stderr.split_once("ends at index ").unwrap().1;
         let end: u64 = end.split_once(' ').unwrap().0.parse().unwrap();
-        ends.insert(end);
+        log_ends.insert(end);
         assert!(
             !copy.join("next").exists() && !copy.join("next.tmp").exists(),
             "{stderr}"
@@ -249,8 +248,8 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         fs::remove_dir_all(&copy).unwrap();
     }
     // The log ends either where it did before, or one entry later if the recovery completed.
-    let (first, last) = (ends.first().unwrap(), ends.last().unwrap());
-    assert!(ends.len() == 2 && last - first == 1, "{ends:?}");
+    let (first, last) = (log_ends.first().unwrap(), log_ends.last().unwrap());
+    assert!(log_ends.len() == 2 && last - first == 1, "{log_ends:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -293,13 +292,13 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
 
     let identity = fs::read(data.join("IDENTITY")).unwrap();
     let stderr = expect_failure(2, &recover);
-    for part in [
+    for fragment in [
         "can never take part",
         "kept: everything",
         "lost: what",
         "add --yes",
     ] {
-        assert!(stderr.contains(part), "{stderr}");
+        assert!(stderr.contains(fragment), "{stderr}");
     }
     assert_eq!(
         fs::read(data.join("IDENTITY")).unwrap(),

@@ -27,8 +27,7 @@ fn fork<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Pat
     ]
 }
 
-/// Listens on the peer and liveness ports of a stopped replica.
-fn occupy(process: &Process) -> [TcpListener; 2] {
+fn bind_peer_ports(process: &Process) -> [TcpListener; 2] {
     [process.peer_address(), process.liveness_address()].map(|address| {
         let listener = TcpListener::bind(address).unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -37,7 +36,7 @@ fn occupy(process: &Process) -> [TcpListener; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original() {
+async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_original() {
     let volumes = test_dir();
     let original = TestCluster::start(3).await;
     let client = original.client().unwrap();
@@ -47,7 +46,7 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
     let original_id = json(&["status", "--seeds", &original.seeds().join(",")])["cluster_id"].clone();
     kill_all(&original).await;
     let original_list = replica_list(original.processes());
-    let original_ports: Vec<_> = original.processes().iter().flat_map(occupy).collect();
+    let original_ports: Vec<_> = original.processes().iter().flat_map(bind_peer_ports).collect();
     for process in original.processes() {
         fs::rename(process.data_dir(), volumes.path().join(process.name())).unwrap();
     }
@@ -79,12 +78,12 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
     for process in forks.processes() {
         let (name, data_dir) = (process.name(), process.data_dir());
         let identity = fs::read(data_dir.join("IDENTITY")).unwrap();
-        let rejected = |source, replicas, part: &str| {
+        let rejected = |source, replicas, want: &str| {
             let stderr = expect_failure(
                 2,
                 &[&fork(source, name, replicas, &data_dir)[..], &["--yes"]].concat(),
             );
-            assert!(stderr.contains(part), "{stderr}");
+            assert!(stderr.contains(want), "{stderr}");
         };
         rejected(
             source,

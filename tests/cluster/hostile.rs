@@ -1,4 +1,4 @@
-//! Garbage on every port of every replica, while the cluster serves other clients.
+//! Tests that garbage on any port disturbs no other client, and that invalid requests get precise errors.
 
 use std::time::Duration;
 
@@ -22,8 +22,7 @@ fn ports(process: &Process) -> [String; 4] {
     ]
 }
 
-/// Returns inputs that are invalid from the first byte, or that start like a valid protocol and then go
-/// wrong.
+/// Returns inputs that are invalid from the first byte, or that only start like a valid protocol.
 fn garbage() -> Vec<Vec<u8>> {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice();
     let noise: Vec<u8> = (0..300_000_u32)
@@ -56,7 +55,7 @@ fn garbage() -> Vec<Vec<u8>> {
         // The start of a TLS handshake, and a liveness handshake from an unknown cluster.
         vec![0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
         hello,
-        // Direct peer connections with a missing, an empty and a random handshake.
+        // Raw TCP peer connections (first byte `Q`) with a missing, an empty and a random handshake.
         b"Q".to_vec(),
         b"Q\0\0".to_vec(),
         [b"Q\xff\xff".as_slice(), &noise].concat(),
@@ -128,7 +127,7 @@ fn is_rejected<T>(response: &Result<T, Error>) -> bool {
 
 /// Invalid values from a careless or newer client: each error names the field, and nothing is executed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_and_oversized_values_name_their_field() {
+async fn errors_for_unknown_and_oversized_values_name_the_field() {
     let cluster = TestCluster::start(3).await;
     let client = cluster.client().unwrap();
     let field = |data_type| v1::Field {

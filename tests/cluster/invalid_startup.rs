@@ -135,7 +135,7 @@ async fn unavailable_directories_and_ports_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let a_file = directory.path().join("file");
     std::fs::write(&a_file, "x").unwrap();
-    // The replica opens its own ports, and only root may open those below 1024.
+    // Replica `a` binds its ports, so they must be free and unprivileged. `b` and `c` are never started.
     let ports = quorate_local::free_ports(3).unwrap();
     let (peers, liveness) = (ports[1], ports[2]);
     let list = |client: &str| format!("a={client}/{peers}/{liveness},b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9");

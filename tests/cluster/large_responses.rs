@@ -62,7 +62,7 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
         (vec![range.clone(), delete, range], &[KEYS, KEYS, 0]),
     ] {
         let responses = keys.txn(txn(ops)).await.unwrap().into_inner().responses;
-        let complete_counts = responses.into_iter().map(|op| {
+        let full_value_counts = responses.into_iter().map(|op| {
             let kvs = match op.response.unwrap() {
                 Response::ResponseRange(range) => range.kvs,
                 Response::ResponseDeleteRange(delete) => delete.prev_kvs,
@@ -70,7 +70,7 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
             };
             kvs.iter().filter(|kv| kv.value.len() == VALUE_BYTES).count()
         });
-        assert_eq!(complete_counts.collect::<Vec<_>>(), want);
+        assert_eq!(full_value_counts.collect::<Vec<_>>(), want);
     }
 
     // The follower that forwarded the transaction forwards no later write, so the transaction's large

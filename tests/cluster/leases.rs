@@ -1,4 +1,5 @@
-//! The lease policy: a lease whose holder is gone is revoked early, and one whose holder is alive is kept.
+//! Tests `--lease-orphan-grace`: when the keepalive connection that a lease is bound to breaks, the lease is
+//! *orphaned*, and is revoked after the grace period unless its holder reconnects.
 //!
 //! To show that a lease is not revoked, a test disconnects another holder afterwards and waits until that
 //! lease is revoked. This "control revocation" proves that enough time has passed.
@@ -26,7 +27,7 @@ use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, wait_for_exit};
 /// Far longer than any test here waits for a revocation.
 const TTL_S: i64 = 60;
 const TTL: Duration = Duration::from_secs(60);
-/// A lease is bound to its keepalive stream after a second. This adds a margin for a busy machine.
+/// Only a keepalive stream that stays open for a second binds its leases. This adds a margin for a busy host.
 const BIND_TIME: Duration = Duration::from_secs(2);
 
 /// After this long without a response, a holder counts as gone. Real deployments should wait longer.
@@ -130,8 +131,7 @@ impl Holder {
     }
 }
 
-/// Disconnects a new holder and waits until its lease is revoked. Earlier disconnects have been handled by
-/// then.
+/// Disconnects a new holder and waits until its lease is revoked.
 async fn wait_for_control_revocation(address: &str, lease: i64) {
     drop(Holder::bind(address, &[lease]).await);
     wait_until_revoked(address, lease).await;
@@ -233,8 +233,7 @@ async fn lease_of_a_dead_host_is_revoked_after_the_silence_timeout() {
         holder = keeping => holder,
         ended = relaying => panic!("the connection ended: {ended:?}"),
     };
-    // From here on the kernel drops every packet for this socket: the replica gets no data, ACK, FIN or
-    // reset.
+    // From here on the kernel drops every packet for this socket: the replica gets no response at all.
     let drop_all = SockFilter::new(u16::try_from(libc::BPF_RET | libc::BPF_K).unwrap(), 0, 0, 0);
     SockRef::from(&socket).attach_filter(&[drop_all]).unwrap();
     let died = Instant::now();
@@ -264,22 +263,22 @@ async fn a_replica_that_was_frozen_does_not_orphan_the_lease_of_a_client_that_mo
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn holder_that_renews_once_or_reconnects_in_time_keeps_its_lease() {
     let cluster = cluster().await;
-    let at: Vec<_> = cluster.seeds();
+    let addresses: Vec<_> = cluster.seeds();
     // A single renewal, after which the stream and the connection close at once.
-    grant_with_key(&at[0], 10).await;
-    Holder::open(&at[0]).await.renew(10).await;
+    grant_with_key(&addresses[0], 10).await;
+    Holder::open(&addresses[0]).await.renew(10).await;
     // A holder that reconnects to another replica and renews one of its two leases.
-    drop(Holder::bind(&at[1], &[11, 12]).await);
-    let mut moved = Holder::open(&at[2]).await;
+    drop(Holder::bind(&addresses[1], &[11, 12]).await);
+    let mut moved = Holder::open(&addresses[2]).await;
     moved.renew(11).await;
     // A holder that reconnects without renewing, as etcd's Go client does when no renewal is due.
-    drop(Holder::bind(&at[1], &[13]).await);
-    let silent = Holder::open(&at[2]).await;
-    // The control holder is on the same host as the silent stream, so it must start later.
+    drop(Holder::bind(&addresses[1], &[13]).await);
+    let silent = Holder::open(&addresses[2]).await;
+    // A new stream counts as a reconnect of its host's holders. Wait, so that it cannot rescue lease 19.
     sleep(BIND_TIME).await;
-    wait_for_control_revocation(&at[0], 19).await;
+    wait_for_control_revocation(&addresses[0], 19).await;
     for lease in 10..=13 {
-        assert!(lease_exists(&at[0], lease).await, "{lease}");
+        assert!(lease_exists(&addresses[0], lease).await, "{lease}");
     }
     drop((moved, silent));
 }
@@ -310,19 +309,19 @@ async fn stopping_or_killing_a_replica_orphans_no_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn burst_of_disconnects_orphans_no_lease() {
+async fn many_simultaneous_disconnects_count_as_a_network_fault_and_revoke_no_lease() {
     let cluster = cluster().await;
-    let at = cluster.seeds();
+    let addresses = cluster.seeds();
     let leases = 10..15;
     let keep = |lease| {
-        let address = &at[0];
+        let address = &addresses[0];
         async move { Holder::bind(address, &[lease]).await }
     };
     let holders = futures_util::future::join_all(leases.clone().map(keep)).await;
     drop(holders);
-    wait_for_control_revocation(&at[1], 19).await;
+    wait_for_control_revocation(&addresses[1], 19).await;
     for lease in leases {
-        assert!(lease_exists(&at[1], lease).await, "{lease}");
+        assert!(lease_exists(&addresses[1], lease).await, "{lease}");
     }
 }
 
@@ -332,19 +331,19 @@ async fn new_leader_learns_of_disconnects_and_reconnects_during_the_grace_period
     let cluster = cluster().await;
     let leader = cluster.leader().await;
     let followers = cluster.followers().await;
-    let at = [followers[0].client_address(), followers[1].client_address()];
+    let addresses = [followers[0].client_address(), followers[1].client_address()];
     let (gone, back) = (
-        Holder::bind(&at[0], &[10]).await,
-        Holder::bind(&at[0], &[11, 12]).await,
+        Holder::bind(&addresses[0], &[10]).await,
+        Holder::bind(&addresses[0], &[11, 12]).await,
     );
     drop((gone, back));
-    let mut back = Holder::open(&at[1]).await;
+    let mut back = Holder::open(&addresses[1]).await;
     back.renew(11).await;
     kill(leader).await;
-    wait_until_revoked(&at[1], 10).await;
-    wait_for_control_revocation(&at[1], 19).await;
+    wait_until_revoked(&addresses[1], 10).await;
+    wait_for_control_revocation(&addresses[1], 19).await;
     for lease in [11, 12] {
-        assert!(lease_exists(&at[1], lease).await, "{lease}");
+        assert!(lease_exists(&addresses[1], lease).await, "{lease}");
     }
     drop(back);
 }

@@ -228,8 +228,8 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
     for process in [lost, also_lost] {
         std::fs::remove_dir_all(process.data_dir()).unwrap();
     }
-    // If the survivor looked empty while it starts, the three would form a new cluster. Instead they must
-    // wait for a leader, which cannot be elected.
+    // The two wiped replicas must not bootstrap a new cluster while the survivor is starting. They must wait
+    // for the old cluster's leader, which cannot be elected without a quorum.
     for process in cluster.processes() {
         process.start().unwrap();
     }

@@ -12,13 +12,12 @@ use tonic::transport::Endpoint;
 use crate::support::{PROGRAM, TestCluster, test_dir, until};
 
 const OPEN_FILES: usize = 256;
-/// The HTTP/2 preface and empty settings.
-const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const HTTP2_PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Opens an HTTP/2 connection. Returns `None` if the replica closes it instead of responding.
 async fn connect(address: &str) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(GREETING).await.ok()?;
+    stream.write_all(HTTP2_PREFACE_AND_SETTINGS).await.ok()?;
     stream.read_u8().await.ok()?;
     Some(stream)
 }
@@ -27,7 +26,7 @@ async fn connect(address: &str) -> Option<TcpStream> {
 async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
     let directory = test_dir();
     let (data, program) = (directory.path().to_owned(), directory.path().join("limited"));
-    // A child writes the script: if this process had it open while another test forks, it could not be run.
+    // A child writes the wrapper script, so that no concurrent fork inherits its descriptor (ETXTBSY).
     let written = Command::new("sh")
         .args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#])
         .arg(&program)

@@ -1,4 +1,4 @@
-//! Planned operations, during which no call may fail.
+//! Tests that no client call fails during graceful stops, leadership transfers and snapshot catch-up.
 
 use crate::support::{LONG_TIMEOUT, TestCluster, assert_exit_code, kill, terminate};
 
@@ -87,15 +87,15 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
     let load = cluster.load("snapshot").await;
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     let client = cluster.client().unwrap();
-    let behind = cluster.followers().await[0];
+    let lagging = cluster.followers().await[0];
     let last = client
         .cluster()
-        .status(behind.node())
+        .status(lagging.node())
         .await
         .unwrap()
         .last_log_index;
     let leader = cluster.leader().await.node();
-    kill(behind).await;
+    kill(lagging).await;
     loop {
         load.progress(200, LONG_TIMEOUT).await.unwrap();
         // The margin covers entries that the replica may have received just before it was killed.
@@ -103,10 +103,10 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
             break;
         }
     }
-    cluster.restart(behind).await;
+    cluster.restart(lagging).await;
     load.progress(50, LONG_TIMEOUT).await.unwrap();
     cluster.check_load_without_failures(load).await;
-    let status = client.cluster().status(behind.node()).await.unwrap();
+    let status = client.cluster().status(lagging.node()).await.unwrap();
     assert!(status.snapshot_index > last, "{status:?}");
     client.close().await;
 }

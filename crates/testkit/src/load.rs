@@ -1,8 +1,7 @@
 //! A recorded workload of writers and readers that use the Rust client.
 //!
-//! The [`Record`] contains every call, whatever its outcome. One watch collects the history, from before the
-//! first write to a marker written after the last. The final state is read linearizably. [`crate::checker`]
-//! checks the results.
+//! The [`Record`] contains every call, whatever its outcome. One watch collects the history, until a *marker*
+//! database is altered after the last write. The final state is read linearizably for [`crate::checker`].
 //!
 //! Writers mix three kinds of write: setting a property of a few shared databases (the *registers*), creating
 //! collections (which would be rejected if executed twice), and allocating ids.

@@ -1,8 +1,7 @@
 //! A replica process that a test starts directly, because it needs a special environment such as
 //! [`crate::netns`].
 //!
-//! The process's output is appended to one log file across restarts. Dropping a [`Process`] kills and reaps
-//! it.
+//! The process's output is appended to one log file across restarts. Dropping a [`Process`] kills it.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -35,11 +34,11 @@ pub struct Process {
     program: PathBuf,
     arguments: Vec<OsString>,
     log: PathBuf,
-    running: Mutex<Running>,
+    running: Mutex<ChildState>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct ChildState {
     child: Option<Child>,
     state: ProcessState,
 }
@@ -51,7 +50,7 @@ impl Process {
             program,
             arguments,
             log,
-            running: Mutex::new(Running {
+            running: Mutex::new(ChildState {
                 child: None,
                 state: ProcessState::New,
             }),
@@ -186,7 +185,7 @@ impl Process {
         Ok(pid)
     }
 
-    fn running(&self) -> MutexGuard<'_, Running> {
+    fn running(&self) -> MutexGuard<'_, ChildState> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -198,7 +197,7 @@ impl Process {
     }
 }
 
-impl Running {
+impl ChildState {
     fn poll(&mut self) -> ProcessState {
         if let Some(child) = &mut self.child
             && let Ok(Some(ended)) = child.try_wait()
@@ -214,7 +213,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         let running = self.running.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(child) = &mut running.child {
-            // The child may have exited already, so errors are ignored.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -248,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn signals_arrive() {
+    async fn process_can_be_paused_resumed_killed_and_terminated() {
         let (_dir, process) = shell("exec sleep 1000");
         process.start().expect("started");
         assert!(process.start().is_err(), "the process is already running");

@@ -125,7 +125,6 @@ async fn relay(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, cut: C
     let _ = client.set_nodelay(true);
     let _ = server.set_nodelay(true);
     tokio::select! {
-        // Both sockets are closed afterwards, whatever the result.
         _ = copy_bidirectional(&mut client, &mut server) => {}
         () = cut.cancelled() => {
             // Closing a socket with a linger time of zero sends a reset.
@@ -162,7 +161,7 @@ mod tests {
             stream.read_exact(&mut four).await.expect("read");
             assert_eq!(&four, b"ping");
             proxy.reset();
-            let error = stream.read(&mut four).await.expect_err("cut");
+            let error = stream.read(&mut four).await.expect_err("the connection is reset");
             assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
         }
         echoing.abort();

@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 
 /// A machine that stalls in this many runs in a row is too busy for the test.
 const RUNS_MAX: usize = 4;
-/// The interval between two measurements.
-const PERIOD: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Records the first leader change that a test did not expect.
 #[derive(Debug, Default)]
@@ -82,8 +81,8 @@ impl StallMeter {
                 file.write_all(&[0])
                     .and_then(|()| file.sync_data())
                     .expect("a temporary file that can be written");
-                std::thread::sleep(PERIOD);
-                longest = longest.max(began.elapsed().saturating_sub(PERIOD));
+                std::thread::sleep(PROBE_INTERVAL);
+                longest = longest.max(began.elapsed().saturating_sub(PROBE_INTERVAL));
             }
             longest
         };
@@ -106,9 +105,8 @@ mod tests {
 
     use super::*;
 
-    /// Stall thresholds: every machine reaches the first, and none reaches the second.
-    const STALLS: Duration = Duration::ZERO;
-    const KEEPS_UP: Duration = Duration::from_secs(31_536_000);
+    const ALWAYS_STALLED: Duration = Duration::ZERO;
+    const NEVER_STALLED: Duration = Duration::from_secs(31_536_000);
 
     /// Returns how many times `test` ran, and whether it finally failed. `test` receives the run number.
     fn runs(pause: Duration, test: impl Fn(usize, &LeaderCheck)) -> (usize, bool) {
@@ -127,10 +125,10 @@ mod tests {
         let changes_in = |first_runs: usize| {
             move |run: usize, leader: &LeaderCheck| leader.unchanged(false, run <= first_runs, "on purpose")
         };
-        assert_eq!(runs(KEEPS_UP, changes_in(0)), (1, false));
-        assert_eq!(runs(KEEPS_UP, changes_in(1)), (1, true));
-        assert_eq!(runs(STALLS, changes_in(2)), (3, false));
-        assert_eq!(runs(STALLS, changes_in(RUNS_MAX)), (RUNS_MAX, true));
+        assert_eq!(runs(NEVER_STALLED, changes_in(0)), (1, false));
+        assert_eq!(runs(NEVER_STALLED, changes_in(1)), (1, true));
+        assert_eq!(runs(ALWAYS_STALLED, changes_in(2)), (3, false));
+        assert_eq!(runs(ALWAYS_STALLED, changes_in(RUNS_MAX)), (RUNS_MAX, true));
     }
 
     #[test]
@@ -140,7 +138,7 @@ mod tests {
                 leader.unchanged(1, leader_after, "on purpose");
                 assert!(run > 1, "a write was lost");
             };
-            assert_eq!(runs(STALLS, loses_a_write_once), (1, true));
+            assert_eq!(runs(ALWAYS_STALLED, loses_a_write_once), (1, true));
         }
     }
 }

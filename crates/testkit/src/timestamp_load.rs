@@ -17,7 +17,6 @@ const VIOLATIONS_MAX: usize = 10;
 #[derive(Debug)]
 pub struct TimestampLoad {
     stats: Arc<Mutex<TimestampStats>>,
-    /// Held only so that dropping it aborts the tasks.
     _tasks: JoinSet<()>,
 }
 
@@ -30,9 +29,8 @@ pub struct TimestampStats {
     pub longest_pause: Duration,
     /// Descriptions of timestamps that went backwards, and of failed requests.
     pub violations: Vec<String>,
-    /// All timestamps received so far are below this.
-    floor: u64,
-    last: Instant,
+    next_min: u64,
+    last_response: Instant,
 }
 
 impl TimestampLoad {
@@ -44,8 +42,8 @@ impl TimestampLoad {
             answers: 0,
             longest_pause: Duration::ZERO,
             violations: Vec::new(),
-            floor: 0,
-            last: Instant::now(),
+            next_min: 0,
+            last_response: Instant::now(),
         }));
         let mut tasks = JoinSet::new();
         for (client, count) in clients.iter().cycle().zip(counts) {
@@ -87,16 +85,16 @@ fn lock(stats: &Mutex<TimestampStats>) -> MutexGuard<'_, TimestampStats> {
 async fn request_forever(client: Client, count: u32, stats: Arc<Mutex<TimestampStats>>) {
     let timestamps = client.timestamps();
     loop {
-        let floor = lock(&stats).floor;
+        let next_min = lock(&stats).next_min;
         let taken = timestamps.take(count).await;
         let mut stats = lock(&stats);
         let violation = match taken {
             Ok(taken) => {
                 stats.answers += 1;
-                stats.floor = stats.floor.max(taken.end);
-                stats.longest_pause = stats.longest_pause.max(stats.last.elapsed());
-                stats.last = Instant::now();
-                (taken.start < floor).then(|| format!("{taken:?} was returned after {floor}"))
+                stats.next_min = stats.next_min.max(taken.end);
+                stats.longest_pause = stats.longest_pause.max(stats.last_response.elapsed());
+                stats.last_response = Instant::now();
+                (taken.start < next_min).then(|| format!("{taken:?} was returned after {next_min}"))
             }
             Err(error) => Some(error.to_string()),
         };

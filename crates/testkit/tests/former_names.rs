@@ -1,4 +1,4 @@
-//! Code written against the former names of renamed items still compiles.
+//! Checks that the test kit's deprecated names still compile. Each is an alias of a renamed item.
 
 #![allow(deprecated, unused_imports)]
 

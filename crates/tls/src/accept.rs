@@ -26,8 +26,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// meanwhile.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES_MAX: usize = 64 * 1024;
-/// The minimum interval between warnings. `REPEAT_EVERY` applies instead if the address and reason are
-/// unchanged.
 const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
 

@@ -3,7 +3,6 @@
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{DateTime, Decode, Reader, SliceReader, Tag, Tagged};
 
-/// Longer subject names are truncated.
 const NAME_CHARS_MAX: usize = 64;
 /// The encoded object identifiers of common name (2.5.4.3) and organization (2.5.4.10).
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -13,11 +12,11 @@ const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 pub(crate) struct CertificateInfo {
     /// Common name or organization of the subject.
     pub(crate) subject: String,
-    /// In hexadecimal.
+    /// The serial number, in hexadecimal.
     pub(crate) serial: String,
     pub(crate) not_before: DateTime,
     pub(crate) not_after: DateTime,
-    /// X.509 version 1, which has no extensions.
+    /// Whether the certificate is X.509 version 1, which has no extensions.
     pub(crate) is_v1: bool,
 }
 
@@ -91,7 +90,7 @@ fn time(value: AnyRef<'_>) -> Option<DateTime> {
     })
 }
 
-/// The first common name of a subject, or else its organization.
+/// The subject's first common name, or else its organization, truncated and made printable for messages.
 fn name(subject: AnyRef<'_>) -> Option<String> {
     let first = |wanted| attributes(subject, wanted)?.first().copied();
     let value = first(COMMON_NAME).or_else(|| first(ORGANIZATION))?;
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn subject_names_are_cut_and_escaped() {
+    fn subject_names_are_truncated_and_escaped() {
         let long = format!("\u{1b}[2J{}", "x".repeat(1_000));
         let info = CertificateInfo::read(&issued(&long)).expect("a certificate");
         assert!(info.subject.starts_with("?[2Jxxx"), "{}", info.subject);

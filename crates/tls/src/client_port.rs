@@ -1,4 +1,4 @@
-//! TLS on the client port alone, with its own certificate.
+//! TLS for the client port, with a certificate that is separate from the one used between replicas.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl ClientPortSettings {
     }
 
     /// Allows only these cipher suites in TLS 1.2, by their IANA names. If none of them is supported, clients
-    /// need TLS 1.3, which this does not restrict.
+    /// need TLS 1.3, whose cipher suites are never restricted.
     #[must_use]
     pub fn tls12_cipher_suites(mut self, names: impl IntoIterator<Item = String>) -> Self {
         self.tls12_suites = Some(names.into_iter().collect());

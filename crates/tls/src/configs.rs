@@ -1,4 +1,4 @@
-//! Builds rustls configurations from the content of the files.
+//! Builds rustls configurations from the contents of certificate, key and CA files.
 
 use std::sync::Arc;
 
@@ -21,7 +21,6 @@ use crate::verifier::Verifier;
 /// The ALPN id of HTTP/2. gRPC clients in other languages require it to be negotiated.
 pub(crate) const H2: &[u8] = b"h2";
 
-/// A certificate with its key.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) key: Arc<CertifiedKey>,
@@ -154,8 +153,7 @@ pub(crate) fn server_config(
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    // Disable resumption, which would skip verification. Without a ticketer, TLS 1.2 issues no tickets
-    // either.
+    // Disable resumption, which would skip verification. TLS 1.2 tickets are off by default.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))

@@ -1,8 +1,8 @@
 //! Checks two kinds of certificate that etcd accepts and webpki does not: X.509 version 1, and a leaf
 //! certificate that is marked as a CA.
 //!
-//! No chain is built. A trusted certificate must have signed such a certificate directly, and it may be its
-//! own issuer.
+//! No chain is built. A trusted certificate must have signed such a certificate directly. A self-signed
+//! certificate is accepted if it is itself trusted.
 
 use der::asn1::{AnyRef, BitStringRef};
 use der::{Decode, Reader, SliceReader};
@@ -28,12 +28,12 @@ pub(crate) struct Certificate<'a> {
     algorithm: &'a [u8],
     signature: &'a [u8],
     issuer: &'a [u8],
-    /// `None` allows every purpose.
+    /// The extended key usages. `None` allows every purpose.
     purposes: Option<Vec<&'a [u8]>>,
 }
 
 impl<'a> Certificate<'a> {
-    /// `None` if it is malformed.
+    /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
         let info = CertificateInfo::read(der)?;
         let [signed, algorithm, signature] = elements(der)?[..] else {
@@ -42,7 +42,7 @@ impl<'a> Certificate<'a> {
         let fields = elements(signed)?;
         let ([_serial, signed_algorithm, issuer, _validity, _subject, public_key], optional) =
             fields.get(usize::from(!info.is_v1)..)?.split_first_chunk::<6>()?;
-        // Extensions in version 1 would go unchecked.
+        // Reject a version 1 certificate that has extensions, because nothing would check them.
         if *signed_algorithm != algorithm || info.is_v1 && !optional.is_empty() {
             return None;
         }
@@ -107,7 +107,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// `key` is the content of a `SubjectPublicKeyInfo`.
+/// Whether `signature` is valid for `message` under `key`, which is the content of a `SubjectPublicKeyInfo`.
 fn is_signed(
     key: &[u8],
     mut algorithms: impl Iterator<Item = &'static &'static dyn SignatureVerificationAlgorithm>,

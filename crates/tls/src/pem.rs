@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::{File, TlsError};
 
-/// Four times the size of a bundle of every public CA.
+/// This limit is four times the size of a bundle of every public CA.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const DAMAGED: &str = "is damaged or cut off";
 
@@ -58,7 +58,7 @@ impl Content {
         let text = normalized(&self.bytes);
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         match found {
-            Ok(found) if found.is_empty() => Err(self.wrong_format(&text, "holds no certificate")),
+            Ok(found) if found.is_empty() => Err(self.format_error(&text, "holds no certificate")),
             Ok(found) => Ok(found),
             Err(_) => Err(self.not_pem(DAMAGED)),
         }
@@ -74,7 +74,7 @@ impl Content {
                 Err(self
                     .not_pem("is encrypted with a passphrase (decrypt it: openssl pkey -in FILE -out NEW)"))
             }
-            Err(pem::Error::NoItemsFound) => Err(self.wrong_format(&text, "holds no private key")),
+            Err(pem::Error::NoItemsFound) => Err(self.format_error(&text, "holds no private key")),
             Err(_) => Err(self.not_pem(DAMAGED)),
         }
     }
@@ -89,7 +89,7 @@ impl Content {
     }
 
     /// Names the format of a file that lacks the expected PEM section.
-    fn wrong_format(&self, text: &str, otherwise: &'static str) -> TlsError {
+    fn format_error(&self, text: &str, otherwise: &'static str) -> TlsError {
         let is_key = self.file == File::Key;
         self.not_pem(match self.bytes[..] {
             _ if self.bytes.trim_ascii().is_empty() => "is empty",

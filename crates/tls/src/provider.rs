@@ -49,7 +49,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     })
 });
 
-/// The process's default provider is not used, because other code may have set it.
+/// Returns this crate's provider. The process-wide default is not used, because other code may have set it.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }

@@ -28,7 +28,6 @@ pub(crate) trait Reloadable: Send + Sync + 'static {
     fn certificate(&self) -> Option<&CertificateInfo>;
 }
 
-/// TLS configuration that is rebuilt when its files change.
 pub(crate) struct Reloader<M> {
     files: Vec<(File, PathBuf)>,
     build: Build<M>,
@@ -75,7 +74,6 @@ impl<M: Reloadable> Reloader<M> {
         })
     }
 
-    /// The configuration for new connections.
     pub(crate) fn current(&self) -> Arc<M> {
         self.current.load_full()
     }
@@ -114,8 +112,7 @@ impl<M: Reloadable> Reloader<M> {
             }
             Err(error) => {
                 let line = error.line();
-                // Report an error only when it occurs twice in a row, because the files are replaced one at a
-                // time.
+                // Report an error only when it occurs twice in a row: files are replaced one at a time.
                 let repeated = state.failing.take().filter(|(before, _)| *before == line);
                 if matches!(repeated, Some((_, false))) {
                     events.push(Event::Invalid(line.clone()));
@@ -295,12 +292,12 @@ mod tests {
             directory.path(),
             &CertificateOptions {
                 until_s: -1,
-                ..named("late")
+                ..named("stale")
             },
         );
         assert_eq!(reloader.reload(at(now_s())), []);
         assert!(
-            matches!(&reloader.reload(at(now_s()))[..], [Event::Invalid(why)] if why.contains("(late) expired at"))
+            matches!(&reloader.reload(at(now_s()))[..], [Event::Invalid(why)] if why.contains("(stale) expired at"))
         );
         assert_eq!(reloader.current().0.subject, "good");
     }

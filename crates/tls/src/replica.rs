@@ -119,7 +119,7 @@ impl ReplicaTls {
 fn build(contents: &[Content], hosts: &BTreeSet<String>, now: UnixTime) -> Result<Configs, TlsError> {
     let find = |file| contents.iter().find(|content| content.file == file);
     let (Some(cert), Some(key), Some(ca)) = (find(File::Certificate), find(File::Key), find(File::Ca)) else {
-        unreachable!("a replica's list of files has all three");
+        unreachable!("a replica's list of files has a certificate, a key and a CA");
     };
     let identity = load_identity(cert, key, now)?;
     let trusted = roots(ca)?;
@@ -148,7 +148,7 @@ fn verify_as_peer(
         cert: cert.path.clone(),
         subject: identity.info.subject.clone(),
         by,
-        cause: Box::new(brief(cause)),
+        cause: Box::new(strip_algorithms(cause)),
     };
     let Some((leaf, intermediates)) = split_chain(identity) else {
         return Ok(());
@@ -166,9 +166,8 @@ fn verify_as_peer(
     Ok(())
 }
 
-/// Drops the list of supported algorithms from an error, which is a kilobyte of hex.
-#[allow(deprecated, reason = "the variant without that list is deprecated")]
-fn brief(cause: rustls::Error) -> rustls::Error {
+#[allow(deprecated, reason = "the other variant prints a kilobyte of algorithm ids")]
+fn strip_algorithms(cause: rustls::Error) -> rustls::Error {
     match cause {
         rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
             ..

@@ -72,8 +72,8 @@ impl ServerCertVerifier for Verifier {
             .webpki
             .verify_server_cert(cert, intermediates, name, ocsp, now)
         {
-            // webpki rejects a CA certificate that is used as a server's. It checks the dates before that,
-            // but the name after it, so check the name here.
+            // webpki rejects a CA certificate that is used as a server's. By then it has checked the dates,
+            // but not yet the host name, so check the name here.
             Err(Error::InvalidCertificate(CertificateError::Other(_))) if is_trusted => {
                 verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
                 Ok(ServerCertVerified::assertion())

@@ -35,7 +35,7 @@ impl<V: ?Sized> Verifier<V> {
     }
 }
 
-/// rustls has no variant for this error of webpki.
+/// Whether webpki rejected a leaf for being a CA. rustls has no variant for this, so the text is matched.
 pub(crate) fn is_ca_used_as_leaf(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }
@@ -58,7 +58,7 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
             .verify_server_cert(cert, intermediates, name, ocsp, now);
         verified.or_else(|rejected| {
             self.reconsider(rejected, cert, SERVER_AUTH, now)?;
-            // Version 1 fails here, because it cannot name a host.
+            // A version 1 certificate fails here, because it cannot name a host.
             verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
             Ok(ServerCertVerified::assertion())
         })

@@ -16,7 +16,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// No step takes this long, so a test that hangs fails instead.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A CA, and a directory for the files that it issues.
@@ -205,7 +204,7 @@ async fn certificate_must_match_the_dialled_name() {
 }
 
 #[tokio::test]
-async fn clients_need_a_certificate_only_where_there_is_a_ca_for_them() {
+async fn clients_need_a_certificate_only_if_a_client_ca_is_configured() {
     let (cluster, clients) = (TestCa::new("cluster"), TestCa::new("clients"));
     let ca = clients.paths(&CertificateOptions::LOOPBACK).ca;
     let cluster_ca = cluster.paths(&CertificateOptions::LOOPBACK).ca;
@@ -343,7 +342,7 @@ async fn peer_close_is_detected_immediately() {
 }
 
 #[tokio::test]
-async fn new_connections_use_new_files_and_old_ones_live_on() {
+async fn new_connections_use_reloaded_files_and_established_connections_stay_open() {
     let clusters = [TestCa::new("first"), TestCa::new("second"), TestCa::new("third")];
     let paths = clusters[0].paths(&CertificateOptions::LOOPBACK);
     let files = ReplicaFiles {

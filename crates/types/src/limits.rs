@@ -1,4 +1,4 @@
-//! The limits on requests and on the stored state. The error for a limit names it and says what to do.
+//! The limits on requests and on the stored state. Each `_MAX` comment names what the limit counts.
 
 /// Longest name of a replica, in bytes: the length of a DNS label.
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
@@ -26,8 +26,8 @@ pub const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 16_384;
 /// Bytes of proposals in flight at one replica; more are rejected as overloaded.
 pub const PROPOSAL_BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
-/// Client ids that one replica uses for the request ids of the writes that it forwards. Each supports almost
-/// [`CLIENT_RESULTS_MAX`] writes in flight.
+/// Client ids under which a replica forwards writes to the leader, so that retries are deduplicated. Each id
+/// supports almost [`CLIENT_RESULTS_MAX`] writes in flight.
 pub const FORWARDING_CLIENTS_MAX: usize = 16;
 /// Reads that wait for one ReadIndex round at one replica; more are rejected as overloaded.
 pub const READS_WAITING_MAX: usize = 65_536;
@@ -40,14 +40,13 @@ pub const WATCH_HISTORY_CHANGES: usize = 65_536;
 /// repeated updates of a few large objects can use.
 pub const WATCH_HISTORY_BYTES: usize = 64 * 1024 * 1024;
 
-/// Clients that are registered for request ids. Above this number, the least recently used are evicted.
+/// Clients whose results are cached to deduplicate retries. Above this, the least recently used are evicted.
 pub const CLIENTS_MAX: usize = 16_384;
 /// Clients above [`CLIENTS_MAX`] that may register before the leader has evicted others; more are rejected.
 pub const CLIENTS_OVERSHOOT_MAX: usize = 1_024;
 /// Clients that one command may evict.
 pub const EVICTIONS_PER_COMMAND_MAX: usize = 256;
-/// Results that are cached for one client so that it can retry writes whose responses it has not
-/// acknowledged.
+/// Results that are cached for one client, so that it can retry writes that it has not acknowledged.
 pub const CLIENT_RESULTS_MAX: usize = 1_024;
 /// A client that has not written for this long may be evicted, milliseconds of log time.
 pub const CLIENT_IDLE_MS: u64 = 3_600_000;
@@ -60,8 +59,8 @@ pub const SESSIONS_BEFORE_LEVEL_5_MAX: usize = 65_536;
 pub const SESSION_TTL_MS_MIN: u64 = 1_000;
 /// Longest time to live of a session, milliseconds: one day.
 pub const SESSION_TTL_MS_MAX: u64 = 86_400_000;
-/// How long workers wait before the first of them resumes its session at a new leader, so that other requests
-/// are served first, in milliseconds. The wait is shorter when there are few sessions.
+/// Longest delay, in milliseconds, before workers start to resume their sessions at a new leader. It lets
+/// other requests be served first, and is shorter when there are few sessions.
 pub const SESSION_RESUME_DELAY_MS_MAX: u64 = 50;
 /// Longest name, zone, resource group or unit of capacity of a worker, bytes.
 pub const WORKER_TEXT_BYTES_MAX: usize = 255;
@@ -73,11 +72,9 @@ pub const KV_LEASES_MAX: usize = 1_048_576;
 pub const LEASE_REQUESTS_MAX: usize = 65_536;
 /// Longest TTL of an etcd lease, in seconds, as in etcd.
 pub const KV_LEASE_TTL_S_MAX: u64 = 9_000_000_000;
-/// Longest name of an etcd user or role, in bytes. The token in every request's headers contains the user
-/// name.
+/// Longest name of an etcd user or role, in bytes. Every request's token contains the user name.
 pub const KV_AUTH_NAME_BYTES_MAX: usize = 1_024;
-/// The highest cost of a bcrypt hash. Anyone can make a replica verify one, and this cost takes about a
-/// second.
+/// The highest cost of a bcrypt hash. Any login attempt verifies a hash, which takes about 1 s at this cost.
 pub const KV_BCRYPT_COST_MAX: u32 = 14;
 /// The highest revision that a restored cluster may start at. etcd's API has signed revisions, and they must
 /// be able to grow.
@@ -96,8 +93,8 @@ pub const KV_PERMISSION_BYTES_PER_ROLE_MAX: usize = 1_048_576;
 pub const KV_ALARMS_MAX: usize = 64;
 /// Members that were added and have not joined yet.
 pub const PENDING_MEMBERS_MAX: usize = 16;
-/// Elected roles (named leader elections, not etcd's roles) that have candidates. Every heartbeat is a write,
-/// so this also bounds their load on the log.
+/// Elected roles (named leader elections, not etcd's roles) that have candidates. A candidate's heartbeat is
+/// a write, so this also bounds the load on the log.
 pub const ROLES_MAX: usize = 256;
 /// Candidates for one role.
 pub const ROLE_CANDIDATES_MAX: usize = 16;
@@ -109,8 +106,7 @@ pub const ROLE_TTL_MS_MIN: u64 = 1_000;
 pub const ROLE_TTL_MS_MAX: u64 = 30_000;
 /// Longest delay that a candidate may set before it preempts a role's holder.
 pub const ROLE_PREEMPT_AFTER_MS_MAX: u64 = 86_400_000;
-/// Work assignments that one command reclaims from a departed worker. This bounds the time to apply the
-/// command.
+/// Work assignments that one command reclaims from a departed worker. This bounds its apply time.
 pub const RECLAIMED_PER_COMMAND_MAX: usize = 512;
 /// Objects that one step of a background job processes.
 pub const JOB_STEP_OBJECTS_MAX: usize = 256;
@@ -123,8 +119,8 @@ pub const FAILURE_BYTES_MAX: usize = 255;
 pub const MANUAL_MOVE_PIN_MS: u64 = 3_600_000;
 /// Query replicas of one loaded collection.
 pub const QUERY_REPLICAS_MAX: usize = 16;
-/// The limit on both the old segments that a query replica serves until their replacements are loaded, and
-/// those replacements. Above it, all the old segments are released at once.
+/// A query replica serves old segments until their replacements are loaded. If the number of either exceeds
+/// this limit, all the old segments are released at once.
 pub const REPLACED_SEGMENTS_MAX: usize = 256;
 /// Resource groups of query nodes (Milvus: 1024).
 pub const RESOURCE_GROUPS_MAX: usize = 1_024;
@@ -174,7 +170,7 @@ pub const INDEX_FAILURES_MAX: u32 = 10;
 pub const INDEX_ROWS_MIN: u64 = 1_024;
 /// Files that the index of one segment may have.
 pub const INDEX_FILES_MAX: usize = 256;
-/// Longest name of such a file, bytes.
+/// Longest name of an index file, in bytes.
 pub const INDEX_FILE_BYTES_MAX: usize = 255;
 /// Segments in one query about their indexes.
 pub const SEGMENTS_PER_REQUEST_MAX: usize = 1_000;

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn member_names_are_validated() {
         let long = "a".repeat(64);
         let cases: &[(&str, Result<(), NameError>)] = &[
             ("quorate-0", Ok(())),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses() {
+    fn addresses_must_be_host_and_port() {
         let long = format!("{}:1", "a".repeat(300));
         let cases: &[(&str, bool)] = &[
             ("localhost:2380", true),

@@ -82,12 +82,12 @@ bugs! {
     StaleLeaderExpires = "stale-leader-expires": "a leader keeps the lease timers of its earlier term";
     WatchGap = "watch-gap": "a resumed watch starts at the current revision";
     SnapshotForgets = "snapshot-forgets": "snapshots omit the cached results for retries";
-    NoWitnesses = "no-witnesses": "one crash report is enough to start an election";
+    NoWitnesses = "no-witnesses": "one report of the leader's crash, not a majority, starts an election";
     BypassFromWire = "bypass-from-wire": "a voter drops the leader lease on the candidate's claim alone";
     EpochNotChecked = "epoch-not-checked": "worker reports are accepted from any epoch";
     WindowNotCommitted = "window-not-committed": "timestamps are issued without a reservation in the log";
-    VoteNotLookedAt = "vote-not-looked-at": "two-node ReadIndex ignores the follower's vote";
-    AnswerForLater = "answer-for-later": "an append response counts for requests sent after it";
+    VoteNotLookedAt = "vote-not-looked-at": "a follower reads without checking that it voted for the leader";
+    AnswerForLater = "answer-for-later": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
     CopyAccepted = "copy-accepted": "a replica starts Raft without checking whether its data directory is a copy";
 }

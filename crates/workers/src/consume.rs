@@ -1,5 +1,5 @@
-//! Simulates a data node consuming a channel. For each sealed segment, it reports the rows that proxies
-//! reserved as written, and then flushes the segment.
+//! Simulates a data node consuming a channel. For each sealed segment, it pretends to write the rows that
+//! proxies reserved, and then flushes the segment.
 //!
 //! A consumer stops when its channel is revoked or the worker is dropped. A channel without sealed segments
 //! costs nothing. There is no message queue, and no actual rows.
@@ -17,8 +17,7 @@ use crate::event::{Activity, Event, Written};
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The size of a row with a vector and a few other fields.
 const BYTES_PER_ROW: u64 = 3_200;
-/// The field id that each binlog file is reported for.
-const FIELD: u64 = 100;
+const BINLOG_FIELD_ID: u64 = 100;
 
 /// The channels that a worker consumes. Dropping this stops all consumers.
 #[derive(Debug, Default)]
@@ -84,15 +83,15 @@ struct Channel<H> {
 
 impl<H: Fn(Event<'_>)> Channel<H> {
     async fn consume(self) {
-        // Stop once no segment is sealed. Sealing another one changes the assignment, which starts a new
+        // Stop once no sealed segments remain. Sealing a segment changes the assignment, which starts a new
         // consumer. Errors are retried by the next pass.
-        while !matches!(self.flush_sealed().await, Ok(true)) {
+        while !matches!(self.flush_sealed().await, Ok(0)) {
             sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Writes or flushes each sealed segment. Returns `true` if there was none.
-    async fn flush_sealed(&self) -> Result<bool, Error> {
+    /// Writes the remaining rows of each sealed segment, or flushes it. Returns how many were sealed.
+    async fn flush_sealed(&self) -> Result<usize, Error> {
         let (collection_id, shard) = self.channel_id;
         let page = Some(v1::Page {
             rows: 1,
@@ -112,12 +111,12 @@ impl<H: Fn(Event<'_>)> Channel<H> {
                 self.write(segment, rows).await?;
             } else {
                 // The cluster rejects the flush while reserved rows may still arrive.
-                let mut saved = next_report(segment);
-                saved.set_state(v1::SegmentState::Flushed);
-                self.save(saved).await?;
+                let mut report = next_report(segment);
+                report.set_state(v1::SegmentState::Flushed);
+                self.save(report).await?;
             }
         }
-        Ok(sealed.is_empty())
+        Ok(sealed.len())
     }
 
     async fn write(&self, segment: &v1::Segment, rows: u64) -> Result<(), Error> {
@@ -126,33 +125,33 @@ impl<H: Fn(Event<'_>)> Channel<H> {
             binlog_id: self.client.ids().allocate(1).await?.start,
             rows,
         };
-        let mut saved = next_report(segment);
-        saved.binlogs.push(v1::Binlog {
+        let mut report = next_report(segment);
+        report.binlogs.push(v1::Binlog {
             id: written.binlog_id,
             kind: v1::BinlogKind::Insert.into(),
             rows,
             files: vec![v1::BinlogFile {
-                field_id: FIELD,
+                field_id: BINLOG_FIELD_ID,
                 bytes: rows * BYTES_PER_ROW,
                 ..Default::default()
             }],
         });
-        if self.save(saved).await? {
+        if self.save(report).await? {
             (self.on_event)((Activity::Wrote(written), &self.assignment));
         }
         Ok(())
     }
 
     /// Reports a segment's binlogs and state. Returns whether the cluster accepted them.
-    async fn save(&self, saved: v1::SavedSegment) -> Result<bool, Error> {
+    async fn save(&self, report: v1::SavedSegment) -> Result<bool, Error> {
         let (collection_id, shard) = self.channel_id;
-        let segment = saved.segment_id;
+        let segment = report.segment_id;
         let request = v1::SaveBinlogPathsRequest {
             session_id: self.fence.session_id,
             epoch: self.fence.epoch.0,
             collection_id,
             shard,
-            segments: vec![saved],
+            segments: vec![report],
             request: None,
         };
         match self.client.data().save_binlog_paths(request).await {

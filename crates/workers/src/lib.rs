@@ -2,7 +2,7 @@
 //! occasionally fail, and release an assignment when it is revoked.
 //!
 //! They follow the worker protocol, because they are ordinary `quorate-client` workers with added delays.
-//! Data nodes report the rows that proxies reserved as written. No rows are actually read, loaded or indexed,
+//! Data nodes pretend to write the rows that proxies reserved. No rows are actually read, loaded or indexed,
 //! and traffic between workers is not simulated.
 
 mod consume;

@@ -1,25 +1,24 @@
-//! The memory of a simulated worker.
+//! Tracks the memory that a simulated worker's loaded segments use.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use quorate_client::v1;
 
-/// Tracks the memory that a worker's loaded segments use.
 #[derive(Debug)]
 pub(crate) struct Memory {
     bytes_max: u64,
-    held: Mutex<Held>,
+    usage: Mutex<Usage>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct Usage {
     /// Bytes by replica and segment.
     segments: BTreeMap<(u64, u64), u64>,
     bytes: u64,
 }
 
-impl Held {
+impl Usage {
     fn release(&mut self, key: (u64, u64)) {
         self.bytes -= self.segments.remove(&key).unwrap_or_default();
     }
@@ -34,7 +33,7 @@ impl Memory {
     pub(crate) fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
-            held: Mutex::default(),
+            usage: Mutex::default(),
         }
     }
 
@@ -44,25 +43,25 @@ impl Memory {
             return Ok(());
         };
         let bytes = assignment.segment.as_ref().map_or(0, |segment| segment.bytes);
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
         // A reloaded segment replaces its earlier copy.
-        held.release(key);
-        let free = self.bytes_max - held.bytes;
+        usage.release(key);
+        let free = self.bytes_max - usage.bytes;
         if bytes > free {
             return Err(format!(
                 "the segment needs {bytes} bytes, but only {free} of {} are free",
                 self.bytes_max
             ));
         }
-        held.segments.insert(key, bytes);
-        held.bytes += bytes;
+        usage.segments.insert(key, bytes);
+        usage.bytes += bytes;
         Ok(())
     }
 
     pub(crate) fn release(&self, assignment: &v1::Assignment) {
         if let Some(key) = segment_key(assignment) {
-            let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-            held.release(key);
+            let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+            usage.release(key);
         }
     }
 }

@@ -33,11 +33,10 @@ impl Default for Simulation {
     }
 }
 
-/// The simulated outcome of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub(crate) duration: Duration,
-    /// Whether it fails after that time.
+    /// Whether the assignment fails once `duration` has passed.
     pub(crate) fails: bool,
 }
 
@@ -90,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_follow_the_failure_rate() {
+    fn assignment_fails_if_chance_is_below_the_failure_rate() {
         let simulation = Simulation {
             failure_rate: 0.25,
             ..Simulation::default()

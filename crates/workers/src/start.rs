@@ -13,8 +13,7 @@ use crate::memory::Memory;
 use crate::simulation::{Outcome, Simulation};
 
 const RELEASE_TIME: Duration = Duration::from_millis(2);
-/// An index's size is its segment's size divided by this.
-const INDEX_SIZE_DIVISOR: u64 = 8;
+const SEGMENT_TO_INDEX_RATIO: u64 = 8;
 const FAILURE: &str = "a simulated failure";
 
 /// The identity of a simulated worker, displayed as `prefix-number`.
@@ -161,7 +160,7 @@ async fn run_assignment(
     if work.kind() != v1::WorkKind::IndexTask {
         return Ok(Taken::Held);
     }
-    let bytes = assignment.segment.as_ref().map_or(0, |segment| segment.bytes) / INDEX_SIZE_DIVISOR;
+    let bytes = assignment.segment.as_ref().map_or(0, |segment| segment.bytes) / SEGMENT_TO_INDEX_RATIO;
     let file = format!(
         "index/{}/{}/{}/{}",
         work.collection_id, work.segment_id, work.index_id, assignment.generation

@@ -21,16 +21,15 @@ const REPLICAS: u32 = 2;
 /// Enough rows for a large segment, because small ones need no index.
 const ROWS: u64 = 50_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The time allowed for recovery, which equals a worker's TTL. A broken connection reveals a crash long
-/// before the TTL has passed. An unloaded machine needs less than half of this: a one-second grace period,
-/// two seconds in which allocated rows may still arrive, and a data node's polling interval of half a second.
+/// Equals a worker's session TTL, so recovery must be triggered by the broken connection. It normally takes
+/// the 1 s grace period, 2 s in which allocated rows may still arrive, and a data node's 0.5 s poll interval.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Collection {
     pub(super) client: Client,
     collection: u64,
     partition: u64,
-    /// The number of rows allocated so far.
+    /// The number of rows inserted so far.
     rows: u64,
 }
 

@@ -54,7 +54,7 @@ impl<'a> Workers<'a> {
     }
 
     /// Kills all workers, and returns every worker's log, including those killed earlier.
-    async fn end(self) -> Vec<WorkerLog> {
+    async fn kill_all(self) -> Vec<WorkerLog> {
         let mut worker_logs = self.dead;
         for worker in self.running.into_values() {
             worker_logs.push(worker.kill().await);
@@ -118,11 +118,11 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
     workers.start("query-5", SLOW).await;
     collection.wait_for_move_to("query-5").await;
     let killed_ns = crash_and_restart(leader).await;
-    // The moves in flight complete under the next leader, which continues until the nodes are balanced.
+    // Wait until the new node logs that it loaded ("took") an assignment after the leader was killed.
     while workers.running.get_mut("query-5").unwrap().wait_for("took").await < killed_ns {}
     until(async || collection.is_balanced().await).await;
     collection
-        .wait_until_served("the leader was killed during a balance", killed_ns)
+        .wait_until_served("the leader was killed during rebalancing", killed_ns)
         .await;
 
     collection.drain_while_serving("query-2").await;
@@ -130,7 +130,7 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
         .wait_until_served("a query node was drained", now_ns())
         .await;
 
-    let worker_logs = workers.end().await;
+    let worker_logs = workers.kill_all().await;
     assert_eq!(overlapping_holders(&worker_logs), Vec::<String>::new());
     collection.assert_rows_counted_once(&worker_logs).await;
     collection.client.close().await;

@@ -89,20 +89,20 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
 
             // Connections that send nothing, part of the handshake, or half of a call. None responds to
             // pings.
-            let begun = [PREFACE, &frame(4, 0, 0, &[])].concat();
-            let half = |path| [&begun[..], &call(path, None)].concat();
-            let heads = [
+            let handshake = [PREFACE, &frame(4, 0, 0, &[])].concat();
+            let half_call = |path| [&handshake[..], &call(path, None)].concat();
+            let openings = [
                 Vec::new(),
                 PREFACE[..10].to_vec(),
-                begun.clone(),
-                half("/etcdserverpb.KV/Put"),
-                half("/etcdserverpb.Watch/Watch"),
-                half("/etcdserverpb.Lease/LeaseKeepAlive"),
-                half("/v3lockpb.Lock/Lock"),
+                handshake.clone(),
+                half_call("/etcdserverpb.KV/Put"),
+                half_call("/etcdserverpb.Watch/Watch"),
+                half_call("/etcdserverpb.Lease/LeaseKeepAlive"),
+                half_call("/v3lockpb.Lock/Lock"),
             ];
             let mut held = Vec::new();
             for number in 0..700 {
-                held.push(connect(leader, &heads[number % heads.len()]).await);
+                held.push(connect(leader, &openings[number % openings.len()]).await);
             }
             good_client.assert_served().await;
             for mut connection in held {
@@ -148,7 +148,7 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
         const WATCHERS: usize = 100;
         const WRITES: usize = 300;
         const BYTES: usize = 64 << 10;
-        // By default, a client that responds to no ping keeps its connection for two hours.
+        // Shorten the keepalive: by default, a client that ignores pings stays connected for two hours.
         let cluster = TestCluster::with(3, short_keepalive).await;
         at_the_leader(&cluster, stable, async |leader| {
             let good_client = GoodClient::start(leader).await;
@@ -156,9 +156,9 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
             // Some watchers never read their stream, and others never read their socket.
             let mut unread_streams = Vec::new();
             for _ in 0..WATCHERS {
-                unread_streams.push((watch(&channel_to(leader), "loud").await, channel_to(leader)));
+                unread_streams.push((watch(&channel_to(leader), "busy").await, channel_to(leader)));
             }
-            let message = watch_request("loud").encode_to_vec();
+            let message = watch_request("busy").encode_to_vec();
             let opening = [
                 PREFACE,
                 &max_windows(),
@@ -173,7 +173,7 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
             let mut revision = 0;
             for number in 0..WRITES {
                 let value = vec![u8::try_from(number % 251).unwrap(); BYTES];
-                let written = with_timeout(keys.put(put("loud", value))).await.unwrap();
+                let written = with_timeout(keys.put(put("busy", value))).await.unwrap();
                 revision = written.into_inner().header.unwrap().revision;
             }
             good_client.assert_served().await;
@@ -377,7 +377,7 @@ fn malformed_requests_get_specific_errors() {
                     (Code::Unimplemented, ""),
                 ),
                 (
-                    "a resignation without a leader",
+                    "a resign request without its leader field",
                     "/v3electionpb.Election/Resign",
                     Vec::new(),
                     (Code::Unknown, "\"leader\" field must be provided"),
@@ -532,6 +532,6 @@ async fn send_invalid_requests(channel: &Channel) {
         is_learner: false,
     };
     let status = with_timeout(ClusterClient::new(channel.clone()).member_add(add)).await;
-    let status = status.expect_err("no address");
+    let status = status.expect_err("the peer URL is invalid");
     assert!(status.message().len() < 1_000, "{status:?}");
 }

@@ -19,10 +19,8 @@ use tonic::transport::Channel;
 
 use crate::support::{LONG_TIMEOUT, channel};
 
-/// The number of rounds that the well-behaved client must complete in each check.
-pub(super) const SERVED: u64 = 20;
-/// The lease's TTL is ten seconds, and etcd's clients renew after a third of it. On a busy machine, ten
-/// rounds can take longer than that.
+pub(super) const ROUNDS_PER_CHECK: u64 = 20;
+/// The client renews its 10 s lease every ten rounds, or after this long if the machine is slow.
 const RENEW_AFTER: Duration = Duration::from_secs(3);
 
 pub(super) fn channel_to(process: &Process) -> Channel {
@@ -77,7 +75,7 @@ impl GoodClient {
             let (channel, served, stop) = (channel.clone(), Arc::clone(&served), Arc::clone(&stop));
             async move {
                 tokio::select! {
-                    served = serve(channel, lease, &served) => {
+                    served = run_rounds(channel, lease, &served) => {
                         served.inspect_err(|status| eprintln!("the well-behaved client: {status}"))
                     }
                     () = stop.notified() => Ok(()),
@@ -96,7 +94,7 @@ impl GoodClient {
     pub(super) async fn assert_served(&self) {
         let before = self.served.load(Ordering::Relaxed);
         let served = async {
-            while self.served.load(Ordering::Relaxed) < before + SERVED {
+            while self.served.load(Ordering::Relaxed) < before + ROUNDS_PER_CHECK {
                 assert!(
                     !self.task.is_finished(),
                     "a call of the well-behaved client failed"
@@ -124,19 +122,19 @@ impl GoodClient {
     }
 }
 
-pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> Result<(), Status> {
+pub(super) async fn run_rounds(channel: Channel, lease: i64, served: &AtomicU64) -> Result<(), Status> {
     let (mut keys, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
     let mut renewed_at = Instant::now();
     for number in 0_u64.. {
         let value = number.to_string();
         let put = PutRequest {
-            key: "neighbour".into(),
+            key: "good-client".into(),
             value: value.clone().into(),
             lease,
             ..PutRequest::default()
         };
         with_timeout(keys.put(put)).await?;
-        let read = with_timeout(keys.range(get("neighbour"))).await?;
+        let read = with_timeout(keys.range(get("good-client"))).await?;
         if read.into_inner().kvs[0].value != value {
             return Err(Status::data_loss("a read did not return the last write"));
         }

@@ -54,11 +54,10 @@ pub(super) async fn connect(process: &Process, bytes: &[u8]) -> TcpStream {
     connection
 }
 
-/// A codec that passes message bytes through unchanged.
 #[derive(Clone, Copy)]
-pub(super) struct Bytes;
+pub(super) struct PassThroughCodec;
 
-impl Codec for Bytes {
+impl Codec for PassThroughCodec {
     type Encode = Vec<u8>;
     type Decode = Vec<u8>;
     type Encoder = Self;
@@ -73,7 +72,7 @@ impl Codec for Bytes {
     }
 }
 
-impl Encoder for Bytes {
+impl Encoder for PassThroughCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -83,7 +82,7 @@ impl Encoder for Bytes {
     }
 }
 
-impl Decoder for Bytes {
+impl Decoder for PassThroughCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -106,11 +105,14 @@ pub(super) async fn raw_call(
         .ready()
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
-    let calling = client.unary(Request::new(message), PathAndQuery::from_static(path), Bytes);
+    let calling = client.unary(
+        Request::new(message),
+        PathAndQuery::from_static(path),
+        PassThroughCodec,
+    );
     Ok(with_timeout(calling).await?.into_inner())
 }
 
-/// Encodes `inner` as a length-delimited protobuf field.
 pub(super) fn length_delimited(tag: u8, inner: &[u8]) -> Vec<u8> {
     let mut field = vec![tag];
     let mut length = inner.len();

@@ -1,4 +1,5 @@
-//! Logins, TLS and request ids through `quorate proxy`. A request id lets it resend a write safely.
+//! Tests logins, TLS and request ids through `quorate proxy`. A request id lets the proxy resend a write
+//! safely. Its form is `proxy/sequence/floor`; the results of sequences below `floor` are discarded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +68,7 @@ pub(super) async fn login(channel: Channel, user: &str) -> String {
     response.unwrap().into_inner().token
 }
 
-fn swap(key: &str, value: &str) -> PutRequest {
+fn put_prev_kv(key: &str, value: &str) -> PutRequest {
     PutRequest {
         value: value.to_owned().into(),
         prev_kv: true,
@@ -76,7 +77,7 @@ fn swap(key: &str, value: &str) -> PutRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_id_is_applied_once_at_any_replica_and_clients_cannot_set_one() {
+async fn replicas_apply_a_request_id_once_and_the_proxy_ignores_ids_from_its_clients() {
     let cluster = TestCluster::start(3).await;
     for seed in cluster.seeds() {
         let request = with_headers(put("key"), &[(REQUEST_ID, "abc/1/1")]);
@@ -111,21 +112,21 @@ async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
         login(direct.clone(), "limited").await,
     );
     let mut kv = KvClient::new(direct);
-    let first = with_headers(swap("secret", "hidden"), &[("token", &root)]);
+    let first = with_headers(put_prev_kv("secret", "hidden"), &[("token", &root)]);
     kv.put(first).await.unwrap();
     let by_root = with_headers(
-        swap("secret", "hidden"),
+        put_prev_kv("secret", "hidden"),
         &[("token", &root), (REQUEST_ID, "abc/1/1")],
     );
     assert!(kv.put(by_root).await.unwrap().into_inner().prev_kv.is_some());
 
-    // Another user's write with the same request id is a separate write. Its value is too large for a cached
-    // result.
-    let large = swap("open", &"x".repeat(100_000));
+    // Another user's write with the same request id is a separate write, and does not get root's result.
+    let large = put_prev_kv("open", &"x".repeat(100_000));
     let same_id = with_headers(large, &[("token", &limited), (REQUEST_ID, "abc/1/1")]);
     assert_eq!(kv.put(same_id).await.unwrap().into_inner().prev_kv, None);
 
-    // A replica rebuilds such a result from the history, and must not do so for another transaction.
+    // A result with that large value is not cached, so a retry rebuilds it from the key history. A different
+    // transaction under the same request id must fail instead.
     let txn = |first: PutRequest| {
         let ops = [Op::RequestPut(first), Op::RequestRange(range("open"))];
         let txn = TxnRequest {
@@ -136,11 +137,11 @@ async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
     };
     let response = kv.txn(txn(put("secret"))).await.unwrap().into_inner();
     assert!(kv.txn(txn(put("secret"))).await.unwrap().into_inner() == response);
-    assert!(kv.txn(txn(swap("open", ""))).await.is_err());
+    assert!(kv.txn(txn(put_prev_kv("open", ""))).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_token_and_its_watch_survive_a_replica_switch() {
+async fn a_token_past_its_ttl_stays_valid_while_its_watch_is_open_even_after_a_replica_switch() {
     const TOKEN_TTL: Duration = Duration::from_secs(3);
     let cluster = TestCluster::with(3, |plan| plan.argument("--auth-token-ttl=3")).await;
     let proxy = Proxy::start(&cluster.seeds()).await;

@@ -120,7 +120,7 @@ async fn the_member_list_names_only_the_proxy() {
     );
 }
 
-/// `tests/full upgrade` selects this module by its name.
+/// Tests with old replicas, which cannot deduplicate writes by request id. `tests/full upgrade` runs them.
 mod upgrade {
     use super::*;
 
@@ -133,7 +133,7 @@ mod upgrade {
         std::os::unix::fs::symlink(released, &program).unwrap();
         let plan = Plan::new(&program, directory.path());
         let cluster = TestCluster::within(directory, 3, |_| plan).await;
-        // The proxy supports no earlier release, and later ones have request ids.
+        // Only 0.2.0 is relevant: the proxy supports no earlier release, and later releases have request ids.
         let client = cluster.client().unwrap();
         let status = client.cluster().status(cluster.processes()[0].node()).await;
         drop(client);

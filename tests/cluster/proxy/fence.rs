@@ -20,9 +20,9 @@ use super::program::{HOLDS_AT, is_running};
 use super::{freeze, get, next, put, with_headers};
 use crate::support::{TestCluster, test_dir, until};
 
-/// Long enough that a busy machine does not trip the fence.
+/// The TTL that the proxy really gives each lease. It is long enough not to expire on a busy machine.
 const FENCE_TTL: Duration = Duration::from_secs(6);
-/// Longer than any test waits.
+/// The TTL that the program requests. It is longer than any test waits.
 const TTL_S: i64 = 600;
 const KILLED: Option<i32> = Some(128 + 9);
 
@@ -74,11 +74,11 @@ struct Active {
 impl Active {
     async fn start(cluster: &TestCluster) -> Self {
         let (address, test_program) = (free_address(), std::env::current_exe().unwrap());
-        let holds_at = format!("{HOLDS_AT}={address}");
+        let address_variable = format!("{HOLDS_AT}={address}");
         let test = "proxy::fence::keeps_a_lease_until_it_is_killed";
         let program = [
             "env",
-            &holds_at,
+            &address_variable,
             test_program.to_str().unwrap(),
             "--exact",
             test,
@@ -96,6 +96,7 @@ impl Active {
         }
     }
 
+    /// Returns the proxy's only child: the watchdog, which runs the program and kills it if the proxy fails.
     fn watchdog(&self) -> Pid {
         let proxy = self.proxy.pid().as_raw_pid();
         let children = std::fs::read_to_string(format!("/proc/{proxy}/task/{proxy}/children"));
@@ -103,7 +104,7 @@ impl Active {
     }
 }
 
-/// Starts a cluster whose grace period is far shorter than the fencing TTL.
+/// Starts a cluster that revokes a disconnected client's lease after 800 ms. Fenced leases must be exempt.
 async fn cluster(replicas: usize) -> TestCluster {
     TestCluster::with(replicas, |plan| plan.argument("--lease-orphan-grace=800ms")).await
 }
@@ -179,8 +180,8 @@ async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
     let token = login(channel.clone(), "root").await;
     let headers = [("token", token.as_str())];
     let mut leases = LeaseClient::new(channel.clone());
-    let chosen = leases.lease_grant(with_headers(LeaseGrantRequest { id: 1, ttl: TTL_S }, &headers));
-    assert_eq!(chosen.await.unwrap_err().code(), Code::InvalidArgument);
+    let with_own_id = leases.lease_grant(with_headers(LeaseGrantRequest { id: 1, ttl: TTL_S }, &headers));
+    assert_eq!(with_own_id.await.unwrap_err().code(), Code::InvalidArgument);
 
     let kept = grant_and_renew(&channel, TTL_S, &headers).await;
     let id = grant_and_renew(&channel, TTL_S, &headers).await;
@@ -189,7 +190,7 @@ async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
         .await
         .unwrap();
     let expiring = grant_and_renew(&channel, 2, &headers).await;
-    // A change of the users and roles does not end the login that the proxy renews with.
+    // Adding a role must not invalidate the token with which the proxy renews the leases.
     let role = with_headers(
         AuthRoleAddRequest {
             name: "new".to_owned(),

@@ -23,9 +23,8 @@ use super::process::{Proxy, channel};
 use super::{freeze, get, next, put};
 use crate::support::{TestCluster, until};
 
-/// Longer than any test waits.
 const TTL_S: i64 = 600;
-/// A lease is bound to its keepalive stream after a second.
+/// A lease is revoked early only if its keepalive stream was open for a second. This adds a margin.
 const BIND_TIME: Duration = Duration::from_secs(2);
 
 async fn cluster() -> TestCluster {
@@ -106,8 +105,8 @@ async fn only_the_client_that_dies_loses_its_lease_even_after_a_replica_switch()
     let address = &proxy.address;
     let (dying, mut living) = (Holder::new(address, 1).await, Holder::new(address, 2).await);
     sleep(BIND_TIME).await;
-    // After so short a freeze, the replica still treats a closed connection as a disconnect. Neither
-    // client renews afterwards.
+    // A brief freeze makes the proxy switch replicas and close its old connections. That must not count as a
+    // client disconnect, although neither client renews afterwards.
     freeze(&cluster, &proxy).await.resume().unwrap();
     wait_for_control_revocation(address, 3).await;
     assert!(lease_exists(address, 1).await);
@@ -117,7 +116,7 @@ async fn only_the_client_that_dies_loses_its_lease_even_after_a_replica_switch()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_proxy_costs_no_lease_and_a_killed_one_counts_as_a_dead_client() {
+async fn leases_survive_sigterm_of_the_proxy_but_are_revoked_after_sigkill() {
     let cluster = cluster().await;
     let (mut stopped, killed) = (
         Proxy::start(&cluster.seeds()).await,

@@ -1,4 +1,4 @@
-//! `quorate proxy` as a process. The tests in `tests/etcd` and `tests/faults` use it too.
+//! Test helpers that run `quorate proxy` as a child process. `tests/etcd` and `tests/faults` use them too.
 #![allow(dead_code, reason = "each test binary uses only some of these helpers")]
 
 use std::process::{ExitStatus, Stdio};
@@ -51,7 +51,6 @@ pub(crate) async fn http(address: &str, method_and_path: &str, body: &str) -> St
 }
 
 impl Proxy {
-    /// Starts a proxy and waits until it is ready.
     pub(crate) async fn start(seeds: &[String]) -> Self {
         Self::spawn(free_address(), seeds, &[]).ready().await
     }
@@ -103,7 +102,7 @@ impl Proxy {
             .expect("the metric is a number")
     }
 
-    /// Waits until the proxy uses a replica other than `other_than`, and returns its id. 0 excludes none.
+    /// Waits until the proxy uses a replica other than `other_than`, and returns its id. Pass 0 for any.
     pub(crate) async fn replica_other_than(&self, other_than: u64) -> u64 {
         let waiting = async {
             loop {
@@ -119,7 +118,7 @@ impl Proxy {
     }
 
     pub(crate) fn pid(&self) -> Pid {
-        Pid::from_raw(self.child.id().expect("it runs").cast_signed()).expect("the process id is positive")
+        Pid::from_raw(self.child.id().expect("the proxy is running").cast_signed()).expect("a valid pid")
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

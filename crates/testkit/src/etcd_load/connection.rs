@@ -11,8 +11,7 @@ use tonic::transport::Channel;
 
 /// A live replica accepts a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay before dialling the next replica.
-const PAUSE: Duration = Duration::from_millis(20);
+const REDIAL_DELAY: Duration = Duration::from_millis(20);
 
 /// The replicas' addresses, and the network that reaches them.
 #[derive(Clone)]
@@ -21,7 +20,6 @@ pub(super) struct Seeds {
     pub(super) network: Arc<dyn Network>,
 }
 
-/// A connection that fails over between replicas round-robin.
 pub(super) struct Connection {
     seeds: Seeds,
     next: usize,
@@ -48,7 +46,7 @@ impl Connection {
                 Ok(channel) => self.channel = Some(channel),
                 Err(_) => {
                     self.switch_replica();
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(REDIAL_DELAY).await;
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Generates a client's requests from a random seed and the responses it has seen.
 //!
-//! Every request is valid, and every written value is unique. A request on a single-key register touches no
-//! other key, so that [`crate::checker::linearizability`] can check it. Range keys are also used in ranges
+//! Every request is valid, and every written value is unique. A *register* key is only accessed alone,
+//! so that [`crate::checker::linearizability`] can check it. A *range key* is also used in ranges
 //! and multi-key transactions. This module does no I/O.
 
 use std::collections::BTreeMap;
@@ -19,12 +19,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::record::keys::header;
 
-/// The number of keys that are accessed one at a time.
 pub(super) const REGISTERS: usize = 8;
-/// The number of keys that are accessed together.
 const RANGE_KEYS: usize = 12;
 
-/// The request generator of one client.
 #[derive(Debug)]
 pub(super) struct RequestGenerator {
     prefix: String,
@@ -71,7 +68,7 @@ impl RequestGenerator {
             0..25 => read((register, Bytes::new())),
             25..40 => self.put(register),
             40..55 => {
-                let compare = self.unchanged(&register, true);
+                let compare = self.is_unchanged(&register, true);
                 let (put, get) = (self.put(register.clone()), read((register, Bytes::new())));
                 txn(vec![compare], vec![put], vec![get])
             }
@@ -147,7 +144,7 @@ impl RequestGenerator {
     }
 
     /// Returns a comparison that holds if `key` is as last seen, or is absent if it was never seen.
-    fn unchanged(&self, key: &Bytes, by_value: bool) -> Compare {
+    fn is_unchanged(&self, key: &Bytes, by_value: bool) -> Compare {
         let seen = self.seen.get(key);
         let (target, operand) = match seen {
             None => (CompareTarget::Create, TargetUnion::CreateRevision(0)),
@@ -171,7 +168,7 @@ impl RequestGenerator {
         );
         let all = || (range_key(&self.prefix, 0), range_key(&self.prefix, RANGE_KEYS));
         let (before, after) = (read(all()), read(all()));
-        let compare = self.unchanged(&key, false);
+        let compare = self.is_unchanged(&key, false);
         let success = vec![
             before,
             self.put(key.clone()),

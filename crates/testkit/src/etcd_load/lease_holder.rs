@@ -46,10 +46,9 @@ impl Leases {
     }
 }
 
-/// A task that holds one lease after another.
 pub(super) struct LeaseHolder {
     connection: Connection,
-    keys: String,
+    key_prefix: String,
     pause: Duration,
     rng: StdRng,
     leases: Leases,
@@ -75,7 +74,7 @@ impl LeaseHolder {
         Self {
             connection,
             // Outside the prefix whose history is checked.
-            keys: format!("leased/{prefix}/{number}"),
+            key_prefix: format!("leased/{prefix}/{number}"),
             pause,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(number as u64)),
             leases: Leases::default(),
@@ -102,12 +101,12 @@ impl LeaseHolder {
 
     /// Checks one lease until its TTL has passed, it is gone, or `stop` is cancelled.
     async fn hold(&mut self, lease: i64, mut until: Instant, stop: &CancellationToken) {
-        let key = format!("{}/{lease}", self.keys);
-        let mut is_held = false;
+        let key = format!("{}/{lease}", self.key_prefix);
+        let mut has_key = false;
         let mut renewals = self.rng.random_range(0..=RENEWALS_MAX);
         while !stop.is_cancelled() && Instant::now() < until {
             let sent_at = Instant::now();
-            let (action, state) = if !is_held {
+            let (action, state) = if !has_key {
                 ("attached to a key", self.attach(&key, lease).await)
             } else if renewals > 0 && self.rng.random_ratio(1, RENEW_ONE_IN) {
                 renewals -= 1;
@@ -118,9 +117,9 @@ impl LeaseHolder {
             let now = Instant::now();
             match state {
                 LeaseState::Alive(ttl) => {
-                    self.leases.held += u64::from(!is_held);
-                    self.leases.seen += u64::from(is_held);
-                    is_held = true;
+                    self.leases.held += u64::from(!has_key);
+                    self.leases.seen += u64::from(has_key);
+                    has_key = true;
                     until = ttl.map_or(until, |ttl| until.max(sent_at + ttl));
                 }
                 LeaseState::Gone if now < until => {

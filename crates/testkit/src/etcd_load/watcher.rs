@@ -23,8 +23,7 @@ const UNANSWERED_MAX: u32 = 10;
 pub(super) struct Watcher {
     connection: Connection,
     request: WatchCreateRequest,
-    /// The first revision that has not been received.
-    next: i64,
+    next_revision: i64,
     watches: Vec<RecordedWatch>,
 }
 
@@ -33,12 +32,12 @@ impl Watcher {
         Self {
             connection,
             request,
-            next: from,
+            next_revision: from,
             watches: Vec::new(),
         }
     }
 
-    /// Watches until `until` holds a revision and every event up to it has arrived.
+    /// Watches until the final revision is published in `until` and every event up to it has arrived.
     pub(super) async fn run(mut self, until: watch::Receiver<Option<i64>>) -> Vec<RecordedWatch> {
         while !self.is_done(&until) {
             self.watch(&until).await;
@@ -48,7 +47,7 @@ impl Watcher {
     }
 
     fn is_done(&self, until: &watch::Receiver<Option<i64>>) -> bool {
-        until.borrow().is_some_and(|until| self.next > until)
+        until.borrow().is_some_and(|until| self.next_revision > until)
     }
 
     /// Runs one stream until it ends or every event has arrived.
@@ -57,7 +56,7 @@ impl Watcher {
             return;
         };
         let request = WatchCreateRequest {
-            start_revision: self.next,
+            start_revision: self.next_revision,
             ..self.request.clone()
         };
         let (requests, receiver) = mpsc::channel(1);
@@ -100,7 +99,7 @@ impl Watcher {
                     };
                     unanswered = 0;
                     let is_canceled = response.canceled;
-                    self.next = self.next.max(complete_revision(&response) + 1);
+                    self.next_revision = self.next_revision.max(complete_revision(&response) + 1);
                     watched.responses.push(response);
                     if is_canceled {
                         return;

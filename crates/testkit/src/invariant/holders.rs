@@ -2,8 +2,8 @@
 //!
 //! A partitioned worker still believes that it holds its assignments after they have moved. The cluster
 //! rejects its requests, because its session has ended. Two workers may therefore both claim an assignment,
-//! but only one of them may have a live session. Only a cluster state that already shows the later holder can
-//! prove a violation.
+//! but only one of them may have a live session. An overlap is a violation if a cluster state shows the later
+//! holder with the assignment while the earlier holder's session is still live.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

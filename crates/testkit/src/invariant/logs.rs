@@ -33,11 +33,11 @@ pub struct LogSummary {
 #[deprecated(since = "0.3.0", note = "renamed to `LogSummary`")]
 pub type LogSeen = LogSummary;
 
-/// An entry's content digest, and its predecessor unless the predecessor had been purged.
+/// An entry's content digest, and the previous entry's position if it is known.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     digest: u64,
-    before: Option<Position>,
+    previous: Option<Position>,
 }
 
 /// The log checker, with everything it has observed of all replicas' logs.
@@ -46,15 +46,14 @@ pub struct Logs {
     entries: BTreeMap<Position, Entry>,
     /// The entry committed at each index, and the lowest term in which a replica knew that it was committed.
     committed: BTreeMap<u64, (Position, Term)>,
-    /// The last observation of each log.
-    seen: BTreeMap<NodeId, LogSummary>,
+    last_seen: BTreeMap<NodeId, LogSummary>,
 }
 
 impl Logs {
     /// Checks a log against all earlier observations, and returns the violations. `read` returns the log's
     /// entries in `[from, to)`, each with a digest of its content.
     pub fn check(&mut self, log: LogSummary, read: impl Fn(u64, u64) -> Vec<(Position, u64)>) -> Vec<String> {
-        let former = self.seen.insert(log.node, log).unwrap_or_default();
+        let former = self.last_seen.insert(log.node, log).unwrap_or_default();
         if former == log {
             return Vec::new();
         }
@@ -65,10 +64,10 @@ impl Logs {
         let known = former
             .last
             .filter(|last| at(*last).iter().any(|(found, _)| found == last));
-        let mut before = known.or(log.purged);
-        for (position, digest) in read(before.map_or(0, |before| before.index.0 + 1), u64::MAX) {
-            violations.extend(self.compare(log.node, position, Entry { digest, before }));
-            before = Some(position);
+        let mut previous = known.or(log.purged);
+        for (position, digest) in read(previous.map_or(0, |previous| previous.index.0 + 1), u64::MAX) {
+            violations.extend(self.compare(log.node, position, Entry { digest, previous }));
+            previous = Some(position);
         }
 
         if let Some(committed) = log.committed {
@@ -92,8 +91,8 @@ impl Logs {
         let known = self.entries.entry(position).or_insert(entry);
         let content_differs = known.digest != entry.digest;
         let predecessor_differs =
-            matches!((known.before, entry.before), (Some(one), Some(other)) if one != other);
-        known.before = known.before.or(entry.before);
+            matches!((known.previous, entry.previous), (Some(one), Some(other)) if one != other);
+        known.previous = known.previous.or(entry.previous);
         (content_differs || predecessor_differs).then(|| {
             format!("the logs do not match: entry {position} of node {node} differs from the same entry of another node")
         })
@@ -103,11 +102,11 @@ impl Logs {
     fn commit(&mut self, log: LogSummary, upto: Position) -> Option<String> {
         let mut next = Some(upto);
         while let Some(position) = next {
-            let before = self.entries.get(&position).and_then(|entry| entry.before);
+            let previous = self.entries.get(&position).and_then(|entry| entry.previous);
             next = match self.committed.entry(position.index.0) {
                 Slot::Vacant(slot) => {
                     slot.insert((position, log.term));
-                    before
+                    previous
                 }
                 Slot::Occupied(known) if known.get().0 != position => {
                     let (index, other, node) = (position.index, known.get().0, log.node);
@@ -117,7 +116,7 @@ impl Logs {
                 }
                 Slot::Occupied(mut known) if known.get().1 > log.term => {
                     known.get_mut().1 = log.term;
-                    before
+                    previous
                 }
                 // All earlier entries are already recorded.
                 Slot::Occupied(_) => None,
@@ -133,7 +132,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the position for this term and index. The position's leader id is simply its term.
+    /// Returns a position whose leader id equals its term. It is displayed as `term-leader-index`.
     fn at(term: u64, index: u64) -> Position {
         Position {
             term: Term(term),
@@ -143,9 +142,9 @@ mod tests {
     }
 
     /// Node, term, whether it leads, the number of committed entries, and each entry's term and digest.
-    type Seen = (u64, u64, bool, usize, &'static [(u64, u64)]);
+    type Observation = (u64, u64, bool, usize, &'static [(u64, u64)]);
 
-    fn observe(logs: &mut Logs, (node, term, leads, committed, entries): Seen) -> Vec<String> {
+    fn observe(logs: &mut Logs, (node, term, leads, committed, entries): Observation) -> Vec<String> {
         let entries: Vec<(Position, u64)> = (0..)
             .zip(entries)
             .map(|(index, (term, digest))| (at(*term, index), *digest))
@@ -169,7 +168,7 @@ mod tests {
 
     #[test]
     fn violations_of_raft_log_properties_are_reported() {
-        let cases: &[(&str, &[Seen], Option<&str>)] = &[
+        let cases: &[(&str, &[Observation], Option<&str>)] = &[
             (
                 "a follower replicates the leader's log",
                 &[

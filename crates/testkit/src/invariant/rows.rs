@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 
-/// The outcome of a binlog's report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     /// The report was sent, and may have been accepted.
     Unknown,
-    /// The report was accepted.
-    Counted,
+    Accepted,
     /// The report was sent under a stale epoch, and must be rejected.
     Fenced,
 }
@@ -32,7 +30,7 @@ impl ReportedRows {
     /// Records that the cluster accepted the report.
     pub fn counted(&mut self, binlog: u64) {
         if let Some((_, outcome)) = self.binlogs.get_mut(&binlog) {
-            *outcome = Outcome::Counted;
+            *outcome = Outcome::Accepted;
         }
     }
 
@@ -41,15 +39,15 @@ impl ReportedRows {
         self.binlogs.insert(binlog, (0, Outcome::Fenced));
     }
 
-    /// Records that a compaction is about to replace `others` with `binlog`.
-    pub fn merged(&mut self, binlog: u64, others: Vec<u64>) {
-        self.merged.insert(binlog, others);
+    /// Records that a compaction is about to replace `inputs` with `binlog`.
+    pub fn merged(&mut self, binlog: u64, inputs: Vec<u64>) {
+        self.merged.insert(binlog, inputs);
     }
 
     /// Returns the number of binlogs whose reports are known to be accepted.
     #[must_use]
     pub fn count(&self) -> usize {
-        let counts = |(_, outcome): &&(u64, Outcome)| *outcome == Outcome::Counted;
+        let counts = |(_, outcome): &&(u64, Outcome)| *outcome == Outcome::Accepted;
         self.binlogs.values().filter(counts).count()
     }
 
@@ -60,7 +58,7 @@ impl ReportedRows {
         let mut seen = BTreeMap::<u64, u32>::new();
         for (binlog, rows) in listed {
             let mut origins = Vec::new();
-            self.origins(*binlog, &mut origins);
+            self.collect_origins(*binlog, &mut origins);
             let known = origins.iter().filter_map(|origin| self.binlogs.get(origin));
             let want: u64 = known.map(|(rows, _)| rows).sum();
             if *rows != want {
@@ -73,7 +71,7 @@ impl ReportedRows {
         for (binlog, (_, outcome)) in &self.binlogs {
             let times = seen.remove(binlog).unwrap_or(0);
             let what = match (outcome, times) {
-                (Outcome::Counted, 0) => "was accepted, and is lost",
+                (Outcome::Accepted, 0) => "was accepted, and is lost",
                 (Outcome::Fenced, 1..) => "was accepted under an old epoch",
                 (_, 2..) => "counts more than once",
                 _ => continue,
@@ -88,9 +86,11 @@ impl ReportedRows {
     }
 
     /// Collects the reported binlogs that `binlog` stands for.
-    fn origins(&self, binlog: u64, found: &mut Vec<u64>) {
+    fn collect_origins(&self, binlog: u64, found: &mut Vec<u64>) {
         match self.merged.get(&binlog) {
-            Some(others) => others.iter().for_each(|other| self.origins(*other, found)),
+            Some(inputs) => inputs
+                .iter()
+                .for_each(|other| self.collect_origins(*other, found)),
             None => found.push(binlog),
         }
     }
@@ -117,7 +117,11 @@ mod tests {
             ("compacted", &[(20, 30), (3, 30)], ""),
             ("compacted twice", &[(21, 60)], ""),
             ("lost", &[(1, 10), (2, 20)], "binlog 3 was accepted, and is lost"),
-            ("doubled", &[(1, 10), (21, 60)], "binlog 1 counts more than once"),
+            (
+                "duplicate",
+                &[(1, 10), (21, 60)],
+                "binlog 1 counts more than once",
+            ),
             (
                 "a wrong row count",
                 &[(20, 31), (3, 30)],

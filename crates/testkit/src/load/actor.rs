@@ -12,10 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::record::{RecordedRead, RecordedWrite, Span, WriteOutcome};
 
-/// The database property that holds a register's value.
+/// The database property that holds the value of a register (a database that all actors share).
 pub(super) const PROPERTY: &str = "v";
-/// The number of ids in each allocation.
-const IDS: u64 = 3;
+const IDS_PER_CALL: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ActorKind {
@@ -123,8 +122,8 @@ impl Actor {
         let ids = self.client.ids();
         // `allocate` writes a log entry; `take` is served from the leader's memory. All ids must be unique.
         let taken = match iteration % 16 {
-            3 => ids.allocate(IDS).await,
-            _ => ids.take(IDS).await,
+            3 => ids.allocate(IDS_PER_CALL).await,
+            _ => ids.take(IDS_PER_CALL).await,
         };
         match taken {
             Ok(ids) => {
@@ -193,7 +192,7 @@ fn classify(outcome: Result<(), Error>) -> WriteOutcome {
             outcome: Outcome::NotExecuted,
             ..
         } => WriteOutcome::NotExecuted(message),
-        // These two reasons mean that the outcome is unknown. Every other rejection is definite.
+        // These two reasons mean that the cached result is gone, so an earlier attempt may have succeeded.
         Error::Refused { reason, .. } if reason != ClientUnknown && reason != RequestForgotten => {
             WriteOutcome::Refused(message)
         }

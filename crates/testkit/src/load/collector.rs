@@ -1,7 +1,7 @@
 //! Collects the cluster's history from a single watch.
 //!
-//! Changes are kept in delivery order, from the requested revision until the marker changes. A watch that
-//! ends early or restarts is an error, so the history never has a silent gap.
+//! Changes are kept in delivery order, until the workload signals its end by altering a *marker* database.
+//! A watch that ends early or restarts is an error, so the history never has a silent gap.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl Drop for Collector {
     }
 }
 
-/// Returns the change in an event, if it sets a register or creates a collection.
+/// Returns the change in an event, if it sets a database's test property or creates a collection.
 fn change_of(event: &v1::Event) -> Option<Change> {
     use v1::resource::Kind;
     let kind = |resource: &Option<v1::Resource>| resource.as_ref().and_then(|resource| resource.kind.clone());

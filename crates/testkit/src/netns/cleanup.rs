@@ -7,7 +7,7 @@ use super::command::{ip, output};
 /// The prefix of this kit's namespace names. The creator's process id follows it.
 pub(super) const PREFIX: &str = "quorate-";
 
-/// Removes stale namespaces. Any that cannot be removed are left for the next call.
+/// A namespace that cannot be removed is left for the next call.
 pub(super) fn remove_stale() {
     let Ok(listed) = output("ip", &["netns", "list"]) else {
         return;

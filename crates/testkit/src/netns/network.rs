@@ -1,4 +1,4 @@
-//! Creates the namespaces and their bridge, and applies faults to them.
+//! Creates a network namespace per host and a "hub" for the bridge and the test, and injects faults.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -11,16 +11,13 @@ use super::command::{ip, run};
 use super::rule::{Location, Ports, Rule};
 use crate::error::KitError;
 
-/// The number of networks that this process has created.
-static NETWORKS: AtomicU32 = AtomicU32::new(0);
+static NETWORKS_CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// A set of network namespaces connected by a bridge.
 #[derive(Debug)]
 pub struct Network {
-    /// The prefix of the namespaces' names.
     prefix: String,
     hosts: usize,
-    /// The hosts whose bandwidth is limited.
     limited: Mutex<Vec<usize>>,
 }
 
@@ -43,7 +40,7 @@ impl Network {
     /// Creates a network of `hosts` hosts, which can all reach each other and the test.
     pub fn new(hosts: usize) -> Result<Self, KitError> {
         cleanup::remove_stale();
-        let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
+        let number = NETWORKS_CREATED.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("{}{}-{number}", cleanup::PREFIX, std::process::id());
         // Build the value first, so that dropping it cleans up if a later step fails.
         let network = Self {
@@ -96,7 +93,7 @@ impl Network {
     /// Adds these rules to the active ones.
     pub fn apply(&self, rules: &[Rule]) -> Result<(), KitError> {
         for rule in rules {
-            self.filter(rule.receiver(), &rule.arguments())?;
+            self.run_iptables(rule.receiver(), &rule.arguments())?;
         }
         Ok(())
     }
@@ -131,7 +128,7 @@ impl Network {
         let rate = format!("{kbit_per_s}kbit");
         // Record the host first, so that `heal` also undoes a partly applied limit.
         self.limited_hosts().push(host);
-        for (location, device) in self.ends(host) {
+        for (location, device) in self.link_ends(host) {
             let name = self.namespace(location);
             let replace = ["-n", &name, "qdisc", "replace", "dev", &device, "root", "tbf"];
             let limits = ["rate", &rate, "burst", "8kb", "latency", QUEUE_LATENCY_MAX];
@@ -140,8 +137,7 @@ impl Network {
         Ok(())
     }
 
-    /// The two ends of a host's link.
-    fn ends(&self, host: usize) -> [(Location, String); 2] {
+    fn link_ends(&self, host: usize) -> [(Location, String); 2] {
         [
             (Location::Host(host), "eth0".to_owned()),
             (Location::Test, format!("p{host}")),
@@ -155,7 +151,7 @@ impl Network {
     /// Removes all rules and bandwidth limits.
     pub fn heal(&self) -> Result<(), KitError> {
         let limited = std::mem::take(&mut *self.limited_hosts());
-        for (location, device) in limited.into_iter().flat_map(|host| self.ends(host)) {
+        for (location, device) in limited.into_iter().flat_map(|host| self.link_ends(host)) {
             let name = self.namespace(location);
             run(
                 "tc",
@@ -163,7 +159,7 @@ impl Network {
             )?;
         }
         for location in self.locations() {
-            self.filter(location, &["-F".to_owned(), "INPUT".to_owned()])?;
+            self.run_iptables(location, &["-F".to_owned(), "INPUT".to_owned()])?;
         }
         Ok(())
     }
@@ -198,7 +194,7 @@ impl Network {
         (0..self.hosts).map(Location::Host).chain([Location::Test])
     }
 
-    fn filter(&self, location: Location, arguments: &[String]) -> Result<(), KitError> {
+    fn run_iptables(&self, location: Location, arguments: &[String]) -> Result<(), KitError> {
         let net = format!("--net={}", self.path(location).display());
         let mut all = vec![net.as_str(), "iptables", "-w"];
         all.extend(arguments.iter().map(String::as_str));
@@ -209,7 +205,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for location in self.locations() {
-            // This fails if the namespace was never created. After other failures, the next test removes it.
+            // The namespace may not exist. If it stays behind, a later test run's `Network::new` removes it.
             let _ = ip(&["netns", "del", &self.namespace(location)]);
         }
     }

@@ -44,8 +44,7 @@ pub struct Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
     Drop,
-    /// Drops this percentage of packets.
-    DropSome(u8),
+    DropPercent(u8),
     Reject,
 }
 
@@ -68,7 +67,7 @@ impl Rule {
             from,
             to,
             ports: Ports::All,
-            target: Target::DropSome(percent.min(99)),
+            target: Target::DropPercent(percent.min(99)),
         }
     }
 
@@ -90,7 +89,7 @@ impl Rule {
 
     pub(super) fn arguments(&self) -> Vec<String> {
         let ports = match (self.ports, self.target) {
-            (Ports::All, Target::Drop | Target::DropSome(_)) => String::new(),
+            (Ports::All, Target::Drop | Target::DropPercent(_)) => String::new(),
             // Only TCP has resets.
             (Ports::All, Target::Reject) => "-p tcp".to_owned(),
             (Ports::To(port), _) => format!("-p tcp --dport {port}"),
@@ -98,7 +97,7 @@ impl Rule {
         };
         let target = match self.target {
             Target::Drop => "-j DROP".to_owned(),
-            Target::DropSome(percent) => {
+            Target::DropPercent(percent) => {
                 format!("-m statistic --mode random --probability 0.{percent:02} -j DROP")
             }
             Target::Reject => "-j REJECT --reject-with tcp-reset".to_owned(),

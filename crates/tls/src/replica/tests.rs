@@ -147,25 +147,25 @@ fn invalid_file_content_is_reported_in_one_line() {
             "empty",
             |paths| &paths.ca,
             vec![],
-            "CA CA is empty; use a PEM file with the certificates of the CA",
+            "CA AUTHORITY is empty; use a PEM file with the certificates of the CA",
         ),
         (
             "garbage",
             |paths| &paths.ca,
             vec![b'a'; 1_000],
-            "CA CA holds no certificate",
+            "CA AUTHORITY holds no certificate",
         ),
         (
             "no certificate inside",
             |paths| &paths.ca,
             no_certificate.into(),
-            "CA CA cannot be used",
+            "CA AUTHORITY cannot be used",
         ),
         (
             "another cluster's CA",
             |paths| &paths.ca,
             other.into_bytes(),
-            "would be rejected by the other replicas; have the CA in CA sign it",
+            "would be rejected by the other replicas; have the CA in AUTHORITY sign it",
         ),
     ];
     for (case, path_of, content, want) in cases {
@@ -177,8 +177,7 @@ fn invalid_file_content_is_reported_in_one_line() {
         let want = want
             .replace("CERT", &display(&paths.cert))
             .replace("KEY", &display(&paths.key))
-            .replace("CA CA", &format!("CA {}", display(&paths.ca)))
-            .replace("in CA", &format!("in {}", display(&paths.ca)));
+            .replace("AUTHORITY", &display(&paths.ca));
         assert!(line.contains(&want) && !line.contains('\n'), "{case}: {line}");
     }
 }
@@ -251,7 +250,7 @@ fn certificate_that_peers_would_reject_fails_to_load() {
         let error = load(&files(&authority.write(directory.path(), &wanted))).expect_err(want);
         assert!(error.line().contains(want), "{}", error.line());
     }
-    // Without a list of purposes, a certificate is for all of them.
+    // A certificate without extended key usages is valid for both server and client authentication.
     let any = CertificateOptions {
         client: false,
         server: false,
@@ -261,7 +260,7 @@ fn certificate_that_peers_would_reject_fails_to_load() {
 }
 
 #[test]
-fn a_chain_in_any_order_loads_also_in_one_file_with_its_key() {
+fn one_file_may_hold_the_chain_and_the_key_in_any_order() {
     let authority = Authority::new("ca");
     let directory = tempfile::tempdir().expect("a directory");
     let mut files = files(&authority.write(directory.path(), &CertificateOptions::LOOPBACK));
@@ -276,7 +275,7 @@ fn a_chain_in_any_order_loads_also_in_one_file_with_its_key() {
 }
 
 #[test]
-fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
+fn errors_for_default_openssl_certificates_say_how_to_reissue_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let files = files(&Authority::new("ca").write(directory.path(), &CertificateOptions::LOOPBACK));
     // A self-signed CA certificate, like the one that `openssl req -x509` creates.
@@ -433,7 +432,7 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
 }
 
 #[test]
-fn the_client_port_alone_takes_a_server_certificate_and_restricts_tls_12() {
+fn client_port_settings_control_client_certificates_and_tls_12_suites() {
     let directory = tempfile::tempdir().expect("a directory");
     let server_only = CertificateOptions {
         client: false,

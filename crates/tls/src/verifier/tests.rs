@@ -42,7 +42,7 @@ fn passes(cert: &CertificateDer<'_>, ca: &str, now: UnixTime) -> [bool; 2] {
 }
 
 #[test]
-fn a_certificate_that_is_marked_as_a_ca_needs_its_issuer_dates_name_and_purpose() {
+fn a_leaf_marked_as_a_ca_is_still_checked_for_issuer_dates_name_and_purpose() {
     let issuer = |params| CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let (ca, same_name) = (issuer(marked_as_ca(|_| ())), issuer(marked_as_ca(|_| ())));
     let cases: [(fn(&mut CertificateParams), _); 6] = [
@@ -123,7 +123,7 @@ fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchan
 
 #[test]
 fn a_p521_key_signs_certificates_and_handshakes() {
-    // From `openssl req -x509` for the key below, which signs it over SHA-256. It is valid from 2026 to 2126.
+    // A certificate that `openssl req -x509` self-signed with the key below and SHA-256; valid 2026 to 2126.
     let pem = include_str!("p521.pem");
     let cert = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
     let in_2050 = UnixTime::since_unix_epoch(Duration::from_secs(80 * 31_557_600));
