@@ -1,5 +1,5 @@
-//! Compiles the peer protocol in pure Rust (protox). It lives here and not in `quorate-api`, so that no
-//! public message can reach the log by accident.
+//! Compiles the peer protocol in pure Rust (protox). It is kept apart from `quorate-api`, so that no
+//! message of the public API can be stored in the Raft log by accident.
 
 use std::error::Error;
 use std::path::PathBuf;

@@ -24,14 +24,13 @@ struct Search {
     message: Option<String>,
 }
 
-/// Returns the directed test for a bug that random faults cannot find: one that has no effect on honest
-/// replicas, needs damage that the simulated disk cannot do, or needs an exact order of messages (`deposed`,
-/// which runs a whole cluster). Next to each such test, one with `would_be_noticed` in its name plants the
-/// bug and shows that it is found.
+/// Returns the dedicated test for a bug that random faults cannot find, because it needs a misbehaving peer,
+/// disk corruption or an exact order of messages. Next to each such test, another with `would_be_noticed` in
+/// its name plants the bug and shows that it is found. `Bug::description` explains each bug.
 fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
         Bug::NoWitnesses => {
-            Some("consensus::failover::failure_reports::tests::which_replica_may_act_and_which_campaigns")
+            Some("consensus::failover::failure_reports::tests::a_majority_picks_the_longest_log")
         }
         Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
         Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),

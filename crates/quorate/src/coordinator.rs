@@ -75,7 +75,6 @@ impl Coordinator {
         let fault = faults.wait_for(Option::is_some).await.map(|fault| fault.clone());
         match fault {
             Ok(Some(fault)) => fault,
-            // The replica stopped cleanly, so no fault will come.
             _ => std::future::pending().await,
         }
     }
@@ -89,7 +88,8 @@ impl Coordinator {
     /// Shuts down gracefully.
     ///
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
-    /// requests in flight, closes the client port, and stops the replica. The liveness port closes last.
+    /// requests in flight, closes the client port, and stops the replica. The liveness port closes last,
+    /// because peers treat the closing of that port as the end of this process.
     pub async fn shutdown(mut self) {
         tracing::info!(name = %self.0.own_config.name, "replica stopping");
         self.0.replica.prepare_stop().await;
@@ -139,8 +139,8 @@ impl Builder {
     }
 
     /// Declares that the replicas are the pods of a StatefulSet, whose headless Service has this domain:
-    /// `NAME-N` is at `NAME-N.DOMAIN`. An empty replica then also asks the pods that [`Self::replicas`] does
-    /// not list, and joins their cluster instead of forming another.
+    /// `NAME-N` is at `NAME-N.DOMAIN`. A replica without data then also contacts the pods that
+    /// [`Self::replicas`] does not list, and joins their cluster instead of forming another.
     pub fn peers_dns(mut self, domain: impl Into<String>) -> Self {
         self.0.peers_dns = Some(domain.into());
         self
@@ -253,15 +253,15 @@ impl Builder {
     }
 
     /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status
-    /// and topology stay open. By default only backups and changes of members or leader need one. Use the
-    /// same value on every replica.
+    /// and topology need none. By default only backups and changes of members or leader need a login. Use
+    /// the same value on every replica.
     pub fn require_login(mut self, required: bool) -> Self {
         self.0.is_login_required = required;
         self
     }
 
-    /// If true, a request without a token acts as the etcd user that the common name of its client
-    /// certificate names. Only a certificate that the client CA verified counts, so this has no effect
+    /// If true, a request without a token runs as the etcd user named by its client certificate's
+    /// common name. Only a certificate that the client CA verified counts, so this has no effect
     /// without one. The default is false.
     pub fn client_cert_user(mut self, enabled: bool) -> Self {
         self.0.client_cert_user = enabled;
@@ -377,7 +377,6 @@ impl Builder {
     }
 }
 
-/// Streams the current value, then each newer one.
 fn watch_stream<T: Clone + Send + Sync + 'static>(
     receiver: watch::Receiver<T>,
 ) -> impl Stream<Item = T> + Send + Unpin + use<T> {
@@ -401,7 +400,7 @@ mod tests {
 
     use super::*;
 
-    fn listed(name: &str, port: u16) -> MemberConfig {
+    fn member(name: &str, port: u16) -> MemberConfig {
         MemberConfig {
             name: MemberName::new(name).expect("a valid name"),
             client_address: format!("{name}:{port}"),
@@ -412,7 +411,7 @@ mod tests {
 
     #[test]
     fn settings_are_checked_before_anything_is_opened() {
-        let unnamed = || Coordinator::builder().replicas([listed("a", 2_379)]);
+        let unnamed = || Coordinator::builder().replicas([member("a", 2_379)]);
         let valid = || unnamed().name("a").data_dir("/tmp/none");
         assert!(valid().check().is_ok());
         let cases = [
@@ -421,7 +420,7 @@ mod tests {
             (valid().name("b"), "this replica's name, b, is not in the list"),
             (valid().replicas([]), "0 replicas are listed"),
             (
-                valid().replicas([listed("a", 0)]),
+                valid().replicas([member("a", 0)]),
                 "the address a:0 of replica a has port 0",
             ),
             (unnamed().name("a"), "no data directory is set"),
@@ -430,7 +429,7 @@ mod tests {
             let line = builder.check().expect_err(want).to_string();
             assert!(line.starts_with(want), "{line}");
         }
-        let two = valid().replicas([listed("a", 1), listed("b", 1)]).check();
+        let two = valid().replicas([member("a", 1), member("b", 1)]).check();
         assert!(matches!(two, Err(StartError::Config(ConfigError::GroupSize(2)))));
     }
 

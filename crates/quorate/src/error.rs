@@ -64,7 +64,7 @@ pub enum Port {
     Clients,
     /// The other replicas (gRPC).
     Peers,
-    /// The liveness links.
+    /// Liveness links: the connections by which peers detect that this replica has crashed.
     Liveness,
     /// Probes, metrics and the console.
     Http,

@@ -1,5 +1,4 @@
-//! Detects etcd's files in a data directory. Starting empty there would look to clients like the loss of all
-//! data.
+//! Rejects a data directory with etcd's files: Quorate would start empty there, as if all data were lost.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +10,7 @@ use crate::listen::port;
 
 /// Fails if `directory` holds etcd's data and no data of a Quorate replica.
 pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
-    // These files are Quorate's. Release 0.1.0 could store them beside etcd's, and they must still open.
+    // These files are Quorate's. Release 0.1.0 could store them beside etcd's, and that must still work.
     if ["IDENTITY", "facts.sled"]
         .iter()
         .any(|name| directory.join(name).exists())
@@ -29,8 +28,8 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
         _ if directory.join("snap/db").exists() => directory.to_owned(),
         _ => return Ok(()),
     };
-    let (replicas, others) = match &config.listed[..] {
-        [only] => (list_entry(only), ""),
+    let (replicas, cluster_hint) = match &config.listed[..] {
+        [only] => (replicas_flag_value(only), ""),
         _ => (
             "NAME=HOST:CLIENTS/PEERS/LIVENESS,...".to_owned(),
             " (use the same file and list for every member)",
@@ -38,7 +37,7 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
     };
     let advice = format!(
         "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --skip-hash-check \
-         --data-dir NEW_DIR --name {} --replicas {replicas}`{others}, and start with NEW_DIR",
+         --data-dir NEW_DIR --name {} --replicas {replicas}`{cluster_hint}, and start with NEW_DIR",
         quoted(&member.join("snap/db").to_string_lossy()),
         config.name,
     );
@@ -51,7 +50,7 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
 
 /// Formats the replica for `--replicas`. That form has only one host, so it uses the client host: a single
 /// replica has no peers.
-fn list_entry(listed: &MemberConfig) -> String {
+fn replicas_flag_value(listed: &MemberConfig) -> String {
     let (peers, liveness) = (port(&listed.peer_address), port(&listed.liveness_address));
     quoted(&format!(
         "{}={}/{peers}/{liveness}",

@@ -61,7 +61,7 @@ impl LeaderGuard {
     /// Waits until the leadership is lost.
     pub async fn lost(&self) {
         let mut leadership = self.leadership.clone();
-        // A replica that has stopped does not lead.
+        // An error means that the replica has stopped, which also ends its leadership.
         let _ = leadership.wait_for(|state| !is_leader_of(state, self.term)).await;
     }
 

@@ -25,13 +25,13 @@ const ANY_IPV4: &str = "0.0.0.0";
 const ANY_IPV6: &str = "[::]";
 
 /// Local addresses, each `host:port`, or `:port` for all interfaces. If there are none for peers or for
-/// clients, the listed port is opened on `bind`.
+/// clients, the port from this replica's entry in the member list is opened on the host `bind`.
 #[derive(Clone, Default)]
 pub(crate) struct Addresses {
     pub(crate) bind: Option<String>,
     pub(crate) peers: Vec<String>,
     pub(crate) clients: Vec<String>,
-    /// These do not use TLS even if `clients` do.
+    /// Further client addresses, which never use TLS.
     pub(crate) plain_clients: Vec<String>,
     pub(crate) http: Vec<String>,
 }
@@ -111,7 +111,7 @@ pub(crate) async fn listen(
     })
 }
 
-/// Opens each address. `wildcard` is the host of those that have none.
+/// Listens on each address. An address of the form `:port` gets `wildcard` as its host.
 async fn open(
     network: &dyn Network,
     purpose: Port,
@@ -122,7 +122,7 @@ async fn open(
     for address in addresses {
         let host = if address.starts_with(':') { wildcard } else { "" };
         let listener = match bind_with_retry(network, purpose, format!("{host}{address}")).await {
-            // The kernel has no IPv6. A port in use is an error in both families.
+            // Fall back to IPv4 if the kernel has no IPv6. That would not help if the port is in use.
             Err(StartError::Listen { cause, .. })
                 if host == ANY_IPV6 && cause.kind() != io::ErrorKind::AddrInUse =>
             {
@@ -135,9 +135,8 @@ async fn open(
     Ok(listeners)
 }
 
-/// Opens the replica's separate liveness port once the membership shows one, as it does in a data directory
-/// that was restored or formed with one. Peers dial the stored address, whatever this process was configured
-/// with.
+/// Opens a separate liveness port if the stored membership lists one for this replica, although the
+/// configuration shares the peer port. Peers dial the stored address, not the configured one.
 async fn stored_liveness_port(
     network: Arc<dyn Network>,
     name: MemberName,
@@ -255,7 +254,6 @@ async fn bind_with_retry(
     }
 }
 
-/// The port of a checked `host:port`.
 pub(crate) fn port(address: &str) -> &str {
     address.rsplit_once(':').map_or("", |(_, port)| port)
 }
@@ -309,8 +307,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_default_bind_address_follows_the_listed_address() {
-        // Listed host, bind, whether the kernel has IPv6, then the hosts of the three ports and of HTTP.
+    async fn the_default_bind_address_has_the_ip_version_of_the_members_address() {
+        // (member list's host, `bind`, kernel has IPv6, expected host of the replica's ports, and of HTTP)
         let cases = [
             ("10.0.0.1", None, true, "0.0.0.0", "0.0.0.0"),
             ("v4", None, true, "0.0.0.0", "0.0.0.0"),

@@ -22,7 +22,6 @@ use crate::etcd_directory;
 use crate::listen::{self, Addresses, Bound};
 use crate::tls::TlsSettings;
 
-/// A session whose stream broke expires after this time, unless its worker resumes it.
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 
 /// The settings of a `Builder`. See its methods for their documentation.
@@ -56,7 +55,6 @@ pub(crate) struct Running {
     pub(crate) server: Server,
     pub(crate) own_config: MemberConfig,
     pub(crate) http_address: Option<String>,
-    /// Background tasks that stop with the replica.
     pub(crate) tasks: JoinSet<()>,
 }
 
@@ -96,12 +94,12 @@ impl Default for StartOptions {
 
 impl StartOptions {
     pub(crate) fn check(&self) -> Result<(), StartError> {
-        let (config, _) = self.checked()?;
+        let (config, _) = self.validated_config()?;
         Ok(self.tls.load(&own_member_config(&config)).map(drop)?)
     }
 
     pub(crate) async fn start(self) -> Result<Running, StartError> {
-        let (config, storage) = self.checked()?;
+        let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
         let tls = self.tls.load(&own_config)?;
         if let Storage::Directory(path) = &storage {
@@ -183,7 +181,7 @@ impl StartOptions {
         })
     }
 
-    fn checked(&self) -> Result<(ReplicaConfig, Storage), StartError> {
+    fn validated_config(&self) -> Result<(ReplicaConfig, Storage), StartError> {
         let name = MemberName::new(self.name.clone().ok_or(StartError::NoName)?)?;
         let config = ReplicaConfig {
             name,

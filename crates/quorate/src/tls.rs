@@ -11,13 +11,12 @@ use tokio::task::JoinSet;
 #[derive(Clone, Default)]
 pub(crate) struct TlsSettings {
     pub(crate) replica: Option<ReplicaFiles>,
-    /// `replica` does not apply to the client port.
+    /// If true, the files in `replica` apply only to the replicas' connections, not to the client port.
     pub(crate) is_for_peers_only: bool,
     /// Takes precedence over `replica` on the client port.
     pub(crate) clients: Option<ClientPortSettings>,
 }
 
-/// [`TlsSettings`] with the files loaded.
 pub(crate) struct Tls {
     replica: Option<ReplicaTls>,
     is_for_peers_only: bool,
@@ -79,7 +78,6 @@ impl Tls {
         }
     }
 
-    /// Starts the tasks that reload the files when they change.
     pub(crate) fn spawn_reloaders(self, tasks: &mut JoinSet<()>) {
         if let Some(tls) = self.replica {
             tasks.spawn(tls.reload_forever());

@@ -21,11 +21,9 @@ use tonic::{Code, Request, Status};
 use crate::cluster::{Cluster, trailer, with_timeout};
 use crate::login::enable_auth;
 
-/// Who may call an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Access {
-    /// Anyone.
-    Open,
+    Anyone,
     /// A user, as etcd's permissions allow.
     Etcd,
     /// A user with the root role.
@@ -34,16 +32,16 @@ enum Access {
     Coordinator,
 }
 
-/// Services, and their methods separated by spaces.
-const TABLE: &[(Access, &str, &str)] = &[
-    (Access::Open, "grpc.health.v1.Health", "Check Watch"),
+/// (who may call, service, its methods separated by spaces)
+const RPC_ACCESS: &[(Access, &str, &str)] = &[
+    (Access::Anyone, "grpc.health.v1.Health", "Check Watch"),
     (
-        Access::Open,
+        Access::Anyone,
         "grpc.reflection.v1.ServerReflection",
         "ServerReflectionInfo",
     ),
-    (Access::Open, "etcdserverpb.Auth", "Authenticate"),
-    (Access::Open, "quorate.v1.Cluster", "Status WatchTopology"),
+    (Access::Anyone, "etcdserverpb.Auth", "Authenticate"),
+    (Access::Anyone, "quorate.v1.Cluster", "Status WatchTopology"),
     (
         Access::Etcd,
         "etcdserverpb.Auth",
@@ -143,7 +141,7 @@ const TABLE: &[(Access, &str, &str)] = &[
 
 fn listed_rpcs() -> Vec<(String, Access)> {
     let mut listed_rpcs = Vec::new();
-    for (access, service, methods) in TABLE {
+    for (access, service, methods) in RPC_ACCESS {
         listed_rpcs.extend(
             methods
                 .split_whitespace()
@@ -153,11 +151,11 @@ fn listed_rpcs() -> Vec<(String, Access)> {
     listed_rpcs
 }
 
-/// An empty message, except where the request is validated before it is authorised.
+/// The request for `path`. It is empty, unless the server validates it before it checks permissions.
 fn message(path: &str) -> Bytes {
     let key = Bytes::from_static(b"k");
     let encoded = match path {
-        // The key is the first field of all these.
+        // All these requests have the key as field 1, so a `RangeRequest` encodes any of them.
         "/etcdserverpb.KV/Range"
         | "/etcdserverpb.KV/RangeStream"
         | "/etcdserverpb.KV/Put"
@@ -183,7 +181,7 @@ fn message(path: &str) -> Bytes {
             }
             .encode_to_vec()
         }
-        // The leader key is the first field of both.
+        // Both requests have the leader key as field 1, so a `ResignRequest` encodes either.
         "/v3electionpb.Election/Proclaim" | "/v3electionpb.Election/Resign" => {
             let leader = Some(LeaderKey {
                 key,
@@ -196,7 +194,7 @@ fn message(path: &str) -> Bytes {
     encoded.into()
 }
 
-/// On the wire, every kind of RPC looks like a bidirectional stream.
+/// Calls an RPC as a bidirectional stream, which works for every kind of RPC.
 async fn call(channel: Channel, path: &str, access: Access) -> Result<(), Status> {
     let mut client = Grpc::new(channel);
     client.ready().await.unwrap();
@@ -206,7 +204,7 @@ async fn call(channel: Channel, path: &str, access: Access) -> Result<(), Status
         .streaming(request, method, BytesCodec::<Bytes>(Ok))
         .await?
         .into_inner();
-    // etcd's streams are rejected in their first message.
+    // A stream of the etcd API reports a rejection in its first response, so read that too.
     if access == Access::Etcd
         && let Some(first) = responses.message().await?
         && path == "/etcdserverpb.Watch/Watch"
@@ -272,20 +270,20 @@ fn the_table_lists_every_rpc_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_credentials_only_open_and_coordinator_rpcs_are_served() {
+async fn without_credentials_only_public_and_coordinator_rpcs_are_served() {
     let cluster = Cluster::start(1).await;
     enable_auth(&cluster).await;
     check_all(&cluster, |access| {
-        matches!(access, Access::Open | Access::Coordinator)
+        matches!(access, Access::Anyone | Access::Coordinator)
     })
     .await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_require_login_only_open_rpcs_are_served_without_credentials() {
+async fn with_require_login_only_public_rpcs_are_served_without_credentials() {
     let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
     enable_auth(&cluster).await;
-    check_all(&cluster, |access| access == Access::Open).await;
+    check_all(&cluster, |access| access == Access::Anyone).await;
     cluster.stop().await;
 }

@@ -1,5 +1,5 @@
-//! Assignments on workers' streams: delivery, reports and handover, through the client's workers and through
-//! raw streams. An update with `anew` set replaces the worker's whole list of assignments.
+//! Tests how channels are assigned to workers, confirmed and handed over. In an update, `anew` marks a full
+//! list and `gone` has the removed assignments. A worker reports `Held` once it serves an assignment.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -105,12 +105,12 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     assert_eq!(held.assignment_count(), 10);
     assert_eq!(*d1.state().borrow(), WorkerState::Ready);
 
-    // A crash: the worker's handlers stop without releasing anything.
+    // Simulate a crash: the worker's handlers stop without releasing anything.
     held.clear("d1");
     drop(d1);
     wait_until_holds(&held, "d2", 10).await;
 
-    // A drain: no channel is held by two workers at once, and none remains.
+    // Draining d2 moves all its channels to d1. `on_assign` checks that no channel has two workers.
     let d1 = data_node(&client, "d1", &held).start().await.unwrap();
     let mut states = d2.state();
     let drained = tokio::spawn(d2.drain(Duration::from_secs(60)));
@@ -156,7 +156,7 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
         let (_, work) = image.unassigned_work(WorkKind::DataChannel).next()?;
         image
             .work_state(work)
-            .map(|holding| holding.failure)
+            .map(|state| state.failure)
             .filter(|failure| !failure.is_empty())
     };
     assert_eq!(until("the assignment has failed", failure).await, "out of memory");
@@ -190,8 +190,7 @@ impl SessionStream {
         }
     }
 
-    /// The next update that contains an assignment.
-    async fn next_assigned(&mut self) -> v1::Assignments {
+    async fn next_nonempty_update(&mut self) -> v1::Assignments {
         loop {
             let update = self.next_update().await;
             if !update.assignments.is_empty() {
@@ -207,7 +206,8 @@ impl SessionStream {
             .await;
     }
 
-    async fn reported(&mut self, number: u64) -> Vec<u32> {
+    /// Awaits the response to report `number`, and returns the indexes of the items rejected as stale.
+    async fn stale_items(&mut self, number: u64) -> Vec<u32> {
         match self.next().await.unwrap() {
             Some(ResponseKind::Reported(reported)) => {
                 assert_eq!(reported.number, number);
@@ -232,7 +232,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     );
     client.root().create_collection(collection("c0")).await.unwrap();
 
-    let update = stream.next_assigned().await;
+    let update = stream.next_nonempty_update().await;
     assert_eq!(
         (update.anew, update.assignments.len(), update.gone.len()),
         (false, 1, 0)
@@ -244,7 +244,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
 
     // The worker's own report causes no update, so the next message is the response to the keepalive.
     stream.report(1, &work, ReportedState::Held(0)).await;
-    assert_eq!(stream.reported(1).await, [0; 0]);
+    assert_eq!(stream.stale_items(1).await, [0; 0]);
     stream.kept_alive().await;
 
     // A worker that resumes at the latest revision gets an empty update.
@@ -268,10 +268,10 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     stream
         .report(2, &work, ReportedState::Released(v1::WorkReleased {}))
         .await;
-    assert_eq!(stream.reported(2).await, [0; 0]);
+    assert_eq!(stream.stale_items(2).await, [0; 0]);
     assert_eq!(stream.next_update().await.gone, [work]);
     stream.report(3, &work, ReportedState::Held(0)).await;
-    assert_eq!(stream.reported(3).await, [0], "the report at index 0 is stale");
+    assert_eq!(stream.stale_items(3).await, [0], "the report at index 0 is stale");
 
     stream
         .send(RequestKind::Drain(v1::DrainWorker { draining: true }))
@@ -289,7 +289,7 @@ async fn reports_of_a_replaced_worker_are_rejected() {
     client.root().create_collection(collection("c0")).await.unwrap();
     let mut old = SessionStream::open(&cluster, 0, data_node_session()).await;
     old.opened().await;
-    let work = old.next_assigned().await.assignments[0].work.unwrap();
+    let work = old.next_nonempty_update().await.assignments[0].work.unwrap();
 
     let mut new = SessionStream::open(&cluster, 0, data_node_session()).await;
     new.opened().await;
@@ -357,7 +357,7 @@ async fn a_proxy_gets_no_assignments_and_a_session_without_takes_work_cannot_rep
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_is_suspect_until_it_resumes_at_the_new_leader() {
+async fn a_worker_is_listed_as_suspect_until_it_reconnects_to_the_new_leader() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     let client = cluster.client();

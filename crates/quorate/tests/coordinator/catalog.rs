@@ -1,4 +1,4 @@
-//! Tests every catalog call through the Rust client.
+//! Tests every catalog call through the Rust client. `client.root()` is the service of Milvus' RootCoord.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use quorate_client::{Client, Error};
 
 use crate::cluster::{Cluster, collection, database, schema};
 
+/// Short for `to_owned`.
 fn n(text: &str) -> String {
     text.to_owned()
 }
@@ -24,20 +25,20 @@ fn reason<T: std::fmt::Debug>(result: Result<T, Error>) -> v1::Reason {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_call_round_trips_at_one_replica() {
+async fn every_catalog_call_works_with_one_replica() {
     let cluster = Cluster::start(1).await;
-    round_trip(cluster.client()).await;
+    check_every_call(cluster.client()).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_call_round_trips_at_three_replicas() {
+async fn every_catalog_call_works_with_three_replicas() {
     let cluster = Cluster::start(3).await;
-    round_trip(cluster.client()).await;
+    check_every_call(cluster.client()).await;
     cluster.stop().await;
 }
 
-async fn round_trip(client: Client) {
+async fn check_every_call(client: Client) {
     databases(&client).await;
     let books = collections(&client).await;
     partitions(&client).await;
@@ -356,7 +357,7 @@ async fn aliases(client: &Client, novels: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_listing_is_paged_and_a_page_of_huge_rows_ends_early() {
+async fn a_long_listing_is_paged_and_a_page_of_huge_collections_ends_early() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let root = client.root();

@@ -1,4 +1,4 @@
-//! The catalog cache that a proxy uses agrees with the leader.
+//! Tests that the client's catalog cache, which proxies use, matches what the Raft leader reports.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ async fn cached_if_current(client: &Client, catalog: &Catalog, name: &str) -> Op
 }
 
 /// How many shard leaders there are, and whether one of them is on `node`.
-fn leaders(cached: &CatalogCollection, node: &str) -> (usize, bool) {
+fn shard_leaders(cached: &CatalogCollection, node: &str) -> (usize, bool) {
     let all = cached.shard_leaders.iter().flat_map(|shard| &shard.leaders);
     let nodes: Vec<_> = all.filter_map(|leader| leader.node.as_ref()).collect();
     (nodes.len(), nodes.iter().any(|other| other.name == node))
@@ -104,19 +104,20 @@ async fn create_loaded_collection(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go() {
+async fn the_cache_stays_current_when_the_raft_leader_and_a_query_node_stop() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let client = cluster.client();
     let catalog = client.catalog();
     create_loaded_collection(&client).await;
     let cached = cached_if_current(&client, &catalog, "b").await;
+    // The whole collection is being loaded, so `is_loaded` is true for any partition id, such as 7.
     assert!(cached.is_some_and(|cached| !cached.is_searchable() && cached.is_loaded(7)));
 
     let (q1, q2) = (query_node(&client, "q1").await, query_node(&client, "q2").await);
     let cached = until("both query nodes lead shards", || async {
         let cached = cached_if_current(&client, &catalog, "books").await?;
-        (leaders(&cached, "q1") == (4, true)).then_some(cached)
+        (shard_leaders(&cached, "q1") == (4, true)).then_some(cached)
     })
     .await;
     assert!(cached.is_searchable());
@@ -127,7 +128,7 @@ async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go(
     drop(q1);
     until("q1 leads no shards any more", || async {
         let cached = cached_if_current(&client, &catalog, "books").await?;
-        (leaders(&cached, "q1") == (2, false)).then_some(())
+        (shard_leaders(&cached, "q1") == (2, false)).then_some(())
     })
     .await;
     cluster.start_one(leader).await;
@@ -158,8 +159,8 @@ async fn a_refresh_sees_the_latest_write_without_waiting_for_a_progress_message(
             other.root().create_collection(collection(&name)).await.unwrap();
             catalog.refresh().await.unwrap();
             assert!(catalog.collection("", &name).unwrap().is_some(), "{name}");
-            // These writes cause no catalog event. Unless asked, a replica would report its progress only
-            // after seconds.
+            // These writes cause no catalog event. The watch would report their revision only after
+            // seconds, so `refresh` must request a progress message.
             let query = other.query();
             query
                 .suspend_balance(v1::SuspendBalanceRequest::default())

@@ -1,5 +1,4 @@
-//! The common name of a client certificate as its user, on the etcd API, its JSON gateway and the coordinator
-//! API.
+//! Tests that a client certificate's common name is used as the user name, on every API.
 
 use std::sync::Arc;
 
@@ -21,22 +20,22 @@ use crate::login::{PASSWORD, assert_denied, enable_auth_at, with_token};
 use crate::tls::TestCa;
 
 /// One replica with TLS and the users `root` and `worker`.
-struct Secured {
+struct TlsCluster {
     cluster: Cluster,
-    replicas: TestCa,
-    clients: TestCa,
+    replica_ca: TestCa,
+    client_ca: TestCa,
 }
 
-impl Secured {
+impl TlsCluster {
     async fn start(has_client_ca: bool, configure: fn(usize, Builder) -> Builder) -> Self {
-        let (replicas, clients) = (TestCa::new("replicas"), TestCa::new("clients"));
-        let client_ca = has_client_ca.then(|| clients.paths("any"));
-        let cluster = Cluster::launch(1, Some(replicas.replica(client_ca.as_ref())), configure).await;
+        let (replica_ca, client_ca) = (TestCa::new("replicas"), TestCa::new("clients"));
+        let ca_files = has_client_ca.then(|| client_ca.paths("any"));
+        let cluster = Cluster::launch(1, Some(replica_ca.replica(ca_files.as_ref())), configure).await;
         cluster.settled().await;
         let secured = Self {
             cluster,
-            replicas,
-            clients,
+            replica_ca,
+            client_ca,
         };
         assert_eq!(
             secured.put("unknown", Request::new).await,
@@ -52,7 +51,7 @@ impl Secured {
     }
 
     fn files(&self, name: &str) -> TlsFiles {
-        self.replicas.client(Some(&self.clients.paths(name)))
+        self.replica_ca.client(Some(&self.client_ca.paths(name)))
     }
 
     fn network(&self, name: &str) -> Arc<dyn Network> {
@@ -72,15 +71,14 @@ impl Secured {
             .deadline(LONG_TIMEOUT)
     }
 
-    /// The error code of a put with the certificate `name`.
+    /// The error code of a put with a certificate whose common name is `name`; `None` on success.
     async fn put(&self, name: &str, request: impl FnOnce(PutRequest) -> Request<PutRequest>) -> Option<Code> {
         let put = request(etcd::put("k", ""));
         let result = with_timeout(KvClient::new(self.channel(name)).put(put)).await;
         result.err().map(|status| status.code())
     }
 
-    /// The HTTP status of a range through the JSON gateway.
-    async fn range_over_http(&self, name: &str) -> String {
+    async fn http_range_status(&self, name: &str) -> String {
         let mut stream = self.network(name).dial(self.address()).await.unwrap();
         let request = "POST /v3/kv/range HTTP/1.1\r\nhost: a\r\ncontent-length: 14\r\n\r\n{\"key\":\"aw==\"}";
         stream.write_all(request.as_bytes()).await.unwrap();
@@ -93,19 +91,19 @@ impl Secured {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_common_name_is_the_user_on_every_api() {
-    let secured = Secured::start(true, |_, builder| {
+    let secured = TlsCluster::start(true, |_, builder| {
         builder.client_cert_user(true).require_login(true)
     })
     .await;
     assert_eq!(secured.put("root", Request::new).await, None);
-    assert_eq!(secured.range_over_http("root").await, "200");
+    assert_eq!(secured.http_range_status("root").await, "200");
     for name in ["worker", "unknown"] {
         assert_eq!(
             secured.put(name, Request::new).await,
             Some(Code::PermissionDenied),
             "{name}"
         );
-        assert_eq!(secured.range_over_http(name).await, "403", "{name}");
+        assert_eq!(secured.http_range_status(name).await, "403", "{name}");
     }
     let with_bad_token = secured.put("root", |put| with_token("bad", put)).await;
     assert_eq!(
@@ -145,9 +143,9 @@ async fn the_common_name_is_the_user_on_every_api() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_is_no_user_without_the_setting_or_without_a_client_ca() {
-    let by_default = Secured::start(true, |_, builder| builder).await;
-    let unverified = Secured::start(false, |_, builder| builder.client_cert_user(true)).await;
+async fn certificate_auth_needs_client_cert_user_and_a_client_ca() {
+    let by_default = TlsCluster::start(true, |_, builder| builder).await;
+    let unverified = TlsCluster::start(false, |_, builder| builder.client_cert_user(true)).await;
     for secured in [by_default, unverified] {
         assert_eq!(
             secured.put("root", Request::new).await,

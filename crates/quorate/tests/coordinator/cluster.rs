@@ -21,10 +21,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
-/// A timeout that no healthy step reaches. It makes a hanging test fail.
+/// A timeout that only a hanging test reaches.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// TCP with ports that are reserved by binding them, so that a listed port is still free for its replica.
+/// A TCP network that binds ports in advance and hands them to the replicas, so no other test takes them.
 #[derive(Default)]
 pub(crate) struct ReservedPorts(Mutex<BTreeMap<String, Listener>>);
 
@@ -66,7 +66,7 @@ impl Network for ReservedPorts {
     }
 }
 
-/// A cluster whose replicas use in-memory stores.
+/// A cluster whose replicas use in-memory stores. A replica's `number` is its index in `members`.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<MemberConfig>,
     pub(crate) disks: Vec<MemoryDisk>,
@@ -85,7 +85,6 @@ impl Cluster {
         Self::launch(size, tls, |_, builder| builder).await
     }
 
-    /// Like [`Self::start`], with further settings for each replica.
     pub(crate) async fn configured(size: usize, configure: fn(usize, Builder) -> Builder) -> Self {
         Self::launch(size, None, configure).await
     }
@@ -188,18 +187,18 @@ impl Cluster {
     /// Waits until the leader makes no more background writes: every replica is at the highest feature level,
     /// and the jobs that the upgrade started are finished.
     pub(crate) async fn settled(&self) {
-        let is_raised = |coordinator: &Coordinator| {
+        let is_upgraded = |coordinator: &Coordinator| {
             let stale = coordinator.replica().read_stale();
             stale.is_ok_and(|stale| {
                 stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.jobs().next().is_none()
             })
         };
-        until_true("the feature level is raised", || self.running().all(is_raised)).await;
+        until_true("the feature level is raised", || self.running().all(is_upgraded)).await;
     }
 
     /// Waits until all running replicas know the serving leader, and returns its number.
     pub(crate) async fn leader(&self) -> usize {
-        let agreed = || {
+        let agreed_leader = || {
             let serving = |coordinator: &Coordinator| coordinator.replica().leadership().borrow().serving;
             let leader = self
                 .running
@@ -213,7 +212,7 @@ impl Cluster {
             };
             self.running().all(knows).then_some(leader)
         };
-        until("every replica knows the leader", || async { agreed() }).await
+        until("every replica knows the leader", || async { agreed_leader() }).await
     }
 
     pub(crate) async fn follower(&self) -> usize {
@@ -295,7 +294,6 @@ pub(crate) async fn until_true(what: &str, condition: impl Fn() -> bool) {
     until(what, || async { condition().then_some(()) }).await;
 }
 
-/// Awaits a future, and panics after [`LONG_TIMEOUT`].
 pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     timeout(LONG_TIMEOUT, future)
         .await

@@ -1,4 +1,4 @@
-//! A replica that is configured by `quorate.toml`.
+//! Tests starting a replica from `quorate.toml`, and the errors for an invalid file.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ async fn a_replica_starts_from_a_file_and_serves() {
         directory.path().join("data"),
     );
     let network = Arc::new(ReservedPorts::default());
-    let listed = network.member("a").await;
-    let clients = &listed.client_address;
+    let member = network.member("a").await;
+    let clients = &member.client_address;
     let [peers, liveness] =
-        [&listed.peer_address, &listed.liveness_address].map(|address| address.rsplit_once(':').unwrap().1);
+        [&member.peer_address, &member.liveness_address].map(|address| address.rsplit_once(':').unwrap().1);
     let text = format!(
         "name = 'overridden'
          replicas = ['a={clients}/{peers}/{liveness}']

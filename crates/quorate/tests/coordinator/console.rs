@@ -1,4 +1,4 @@
-//! The console's files and JSON. `tests/console` checks the page in a browser.
+//! Tests the web console's files and status JSON. `tests/console` checks the page in a browser.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -17,16 +17,16 @@ use crate::etcd;
 use crate::http::get;
 use crate::tls::TestCa;
 
-async fn document(address: &str) -> Value {
+async fn fetch_json(address: &str) -> Value {
     let page = get(address, "/console.json").await;
     assert_eq!(page.code, 200, "{}", page.body);
     serde_json::from_str(&page.body).unwrap()
 }
 
-async fn document_when(at: &Coordinator, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+async fn wait_for_json(at: &Coordinator, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let address = at.http_address().unwrap();
     until(what, || async {
-        Some(document(address).await).filter(&is_wanted)
+        Some(fetch_json(address).await).filter(&is_wanted)
     })
     .await
 }
@@ -35,26 +35,26 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().unwrap()
 }
 
-fn member(document: &Value, number: usize) -> &Value {
-    let mut members = list(&document["members"]).iter();
+fn member(view: &Value, number: usize) -> &Value {
+    let mut members = list(&view["members"]).iter();
     members
         .find(|member| member["name"] == format!("r{number}"))
         .unwrap()
 }
 
-fn all_have_reported(document: &Value) -> bool {
-    list(&document["members"])
+fn all_have_reported(view: &Value) -> bool {
+    list(&view["members"])
         .iter()
         .all(|member| member["contact"] == "reported")
 }
 
-fn warns(document: &Value, problem: &str) -> bool {
-    let mut warnings = list(&document["warnings"]).iter();
+fn warns(view: &Value, problem: &str) -> bool {
+    let mut warnings = list(&view["warnings"]).iter();
     warnings.any(|warning| warning["problem"].as_str().unwrap().contains(problem))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_loads_only_its_own_files_under_a_strict_policy() {
+async fn the_page_loads_only_its_own_files_under_a_strict_content_security_policy() {
     let cluster = Cluster::start(1).await;
     let address = cluster.at(0).http_address().unwrap();
     let (mut seen, mut next) = (BTreeSet::new(), vec!["/".to_owned()]);
@@ -87,7 +87,7 @@ async fn the_page_loads_only_its_own_files_under_a_strict_policy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
+async fn one_replica_shows_all_members_a_failover_and_the_loss_of_quorum() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let leader = cluster.transfer().await;
@@ -99,7 +99,8 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
     let view = until("the reports of the peers arrive", || async {
         let put = etcd::put("k", "");
         rpc(KvClient::new(cluster.channel(other)).put(put)).await;
-        let view = document(address).await;
+        let view = fetch_json(address).await;
+        // A sample is an array of metric values for the graphs. Column 1 is the request rate.
         let is_busy = |sample: &Value| sample[1].as_f64() > Some(0.0) && sample[4].is_u64();
         let has_load = list(&member(&view, other)["samples"]).iter().any(is_busy);
         (has_load && all_have_reported(&view)).then_some(view)
@@ -120,7 +121,7 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
 
     cluster.stop_one(leader).await;
     let is_replaced = |view: &Value| view["leader"].is_u64() && view["leader"] != node;
-    let view = document_when(cluster.at(viewer), "another replica leads", is_replaced).await;
+    let view = wait_for_json(cluster.at(viewer), "another replica leads", is_replaced).await;
     assert_eq!(member(&view, leader)["contact"], "unreachable");
     assert!(
         warns(&view, &format!("r{leader} is unreachable")),
@@ -129,7 +130,7 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
     );
 
     cluster.stop_one(other).await;
-    let view = document_when(cluster.at(viewer), "there is no leader", |view| {
+    let view = wait_for_json(cluster.at(viewer), "there is no leader", |view| {
         view["leader"].is_null()
     })
     .await;
@@ -148,7 +149,7 @@ async fn a_replica_that_has_not_joined_shows_what_it_waits_for() {
     let number = cluster.reserve_member().await;
     cluster.stop_one(0).await;
     cluster.start_joining(number).await;
-    let view = document(cluster.at(number).http_address().unwrap()).await;
+    let view = fetch_json(cluster.at(number).http_address().unwrap()).await;
     assert_eq!(member(&view, number)["role"], "forming");
     assert!(view["data"].is_null() && view["leader"].is_null(), "{view}");
     assert!(warns(&view, "r1 is not part of a cluster yet"), "{view}");
@@ -156,7 +157,7 @@ async fn a_replica_that_has_not_joined_shows_what_it_waits_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_are_never_shown_and_names_only_without_a_login() {
+async fn keys_are_never_shown_and_names_are_hidden_if_login_is_required() {
     let cluster = Cluster::configured(3, |number, builder| builder.require_login(number == 0)).await;
     cluster.settled().await;
     let client = cluster.client().with_deadline(LONG_TIMEOUT);
@@ -186,7 +187,7 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
             && worker["connected"] == true
             && view["roles"]["rows"][0]["holder"].is_object()
     };
-    let with_names = document_when(cluster.at(1), "the assignment and the role are held", is_complete).await;
+    let with_names = wait_for_json(cluster.at(1), "the assignment and the role are held", is_complete).await;
     let (worker, role) = (&with_names["workers"]["rows"][0], &with_names["roles"]["rows"][0]);
     assert_eq!(
         (&worker["name"], &worker["address"]),
@@ -198,7 +199,7 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
         (&json!("secret-role"), &json!("secret-candidate"))
     );
 
-    let without_names = document_when(cluster.at(0), "replica 0 shows the work and role", is_complete).await;
+    let without_names = wait_for_json(cluster.at(0), "replica 0 shows the work and role", is_complete).await;
     assert!(!without_names.to_string().contains("secret"), "{without_names}");
     assert_eq!(
         (&with_names["names_hidden"], &without_names["names_hidden"]),
@@ -223,11 +224,11 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reports_travel_over_tls_and_client_certificates_hide_names() {
+async fn peers_report_over_tls_and_names_are_hidden_if_clients_need_certificates() {
     let (replicas, clients) = (TestCa::new("replicas"), TestCa::new("clients"));
     let files = replicas.replica(Some(&clients.paths("any")));
     let cluster = Cluster::start_with(3, Some(files)).await;
-    let view = document_when(cluster.at(0), "all replicas report", all_have_reported).await;
+    let view = wait_for_json(cluster.at(0), "all replicas report", all_have_reported).await;
     assert_eq!(
         (list(&view["members"]).len(), &view["names_hidden"]),
         (3, &json!(true))
@@ -236,7 +237,7 @@ async fn reports_travel_over_tls_and_client_certificates_hide_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cost_grows_neither_with_workers_nor_with_browsers() {
+async fn the_json_is_built_once_per_second_and_lists_at_most_50_workers() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().with_deadline(LONG_TIMEOUT);
     let mut workers = Vec::new();
@@ -249,7 +250,7 @@ async fn the_cost_grows_neither_with_workers_nor_with_browsers() {
     let (began, mut browsers) = (Instant::now(), JoinSet::new());
     for _ in 0..20 {
         let address = address.to_owned();
-        browsers.spawn(async move { [document(&address).await, document(&address).await] });
+        browsers.spawn(async move { [fetch_json(&address).await, fetch_json(&address).await] });
     }
     let view = browsers.join_all().await.concat();
     let build_times: BTreeSet<_> = view.iter().map(|view| view["now_unix_ms"].as_u64()).collect();

@@ -1,4 +1,4 @@
-//! The etcd API, at every replica.
+//! Tests etcd's key-value API on leaders and followers.
 
 use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::compare::TargetUnion;
@@ -44,24 +44,21 @@ fn header(response: Option<ResponseHeader>) -> ResponseHeader {
 async fn a_put_at_one_replica_is_read_at_all_replicas() {
     let cluster = Cluster::start(3).await;
     let mut clients = clients(&cluster, 3);
-    let mut last = 1;
+    let mut revision = 1;
     for writer in 0..3 {
         let value = format!("by {writer}");
-        let written = with_timeout(clients[writer].put(put("k", value.clone())))
-            .await
-            .unwrap();
-        let written = header(written.into_inner().header);
-        last += 1;
+        let written = header(rpc(clients[writer].put(put("k", value.clone()))).await.header);
+        revision += 1;
         assert_eq!(
             (written.revision, written.member_id),
-            (last, cluster.node(writer))
+            (revision, cluster.node(writer))
         );
         assert!(written.cluster_id != 0 && written.raft_term != 0);
         for reader in &mut clients {
             let read = rpc(reader.range(get("k"))).await;
             assert_eq!(read.kvs[0].value, value);
             let head = header(read.header);
-            assert_eq!((head.revision, head.cluster_id), (last, written.cluster_id));
+            assert_eq!((head.revision, head.cluster_id), (revision, written.cluster_id));
         }
     }
     // A client reads its own write at the same replica, even with a serializable read.
@@ -87,12 +84,12 @@ async fn a_lock_is_taken_once_whichever_replicas_get_the_requests() {
             target_union: Some(TargetUnion::Version(0)),
             ..Compare::default()
         };
-        let own = RequestOp {
+        let put_owner = RequestOp {
             request: Some(Op::RequestPut(put("lock", owner.to_string()))),
         };
         let txn = TxnRequest {
             compare: vec![absent],
-            success: vec![own],
+            success: vec![put_owner],
             failure: Vec::new(),
         };
         async move { rpc(client.txn(txn)).await.succeeded }
@@ -204,7 +201,7 @@ async fn large_responses_arrive_whole_at_every_replica() {
     cluster.stop().await;
 }
 
-/// Neither response can finish before the keepalive, because their clients read them only afterwards.
+/// Both large streams stay unread until the keepalive is answered, so they are in flight during it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_keepalive_is_not_blocked_by_a_range_stream_or_a_snapshot() {
     let cluster = Cluster::start(1).await;

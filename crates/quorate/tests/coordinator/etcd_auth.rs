@@ -1,5 +1,4 @@
-//! etcd's users at every replica: a change made at one applies at all others at once, and survives a leader
-//! change.
+//! Tests that changes to etcd users and roles apply at once on all replicas, and survive a leader change.
 
 use quorate_api::authpb::Permission;
 use quorate_api::authpb::permission::Type;
@@ -32,50 +31,53 @@ impl Clients {
         }
     }
 
-    async fn add(&mut self, at: usize, name: &str, role: &str) {
+    async fn add_user(&mut self, replica: usize, name: &str, role: &str) {
         let add = AuthUserAddRequest {
             name: name.to_owned(),
             password: format!("{name}'s"),
             ..AuthUserAddRequest::default()
         };
-        rpc(self.auth[at].user_add(add)).await;
+        rpc(self.auth[replica].user_add(add)).await;
         let grant = AuthUserGrantRoleRequest {
             user: name.to_owned(),
             role: role.to_owned(),
         };
-        rpc(self.auth[at].user_grant_role(grant)).await;
+        rpc(self.auth[replica].user_grant_role(grant)).await;
     }
 
-    async fn log_in(&mut self, at: usize, name: &str, password: &str) -> Result<String, Status> {
+    async fn log_in(&mut self, replica: usize, name: &str, password: &str) -> Result<String, Status> {
         let request = AuthenticateRequest {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let response = with_timeout(self.auth[at].authenticate(request)).await?;
+        let response = with_timeout(self.auth[replica].authenticate(request)).await?;
         Ok(response.into_inner().token)
     }
 
-    async fn put(&mut self, at: usize, token: &str) -> Result<(), Code> {
+    async fn put(&mut self, replica: usize, token: &str) -> Result<(), Code> {
         let request = etcd::put("k", "");
-        let response = with_timeout(self.kv[at].put(with_token(token, request))).await;
+        let response = with_timeout(self.kv[replica].put(with_token(token, request))).await;
         response.map(drop).map_err(|status| status.code())
     }
 
-    async fn get(&mut self, at: usize, token: &str, serializable: bool) -> Result<(), Code> {
+    async fn get(&mut self, replica: usize, token: &str, serializable: bool) -> Result<(), Code> {
         let request = RangeRequest {
-            key: "k".into(),
             serializable,
-            ..RangeRequest::default()
+            ..etcd::get("k")
         };
-        let response = with_timeout(self.kv[at].range(with_token(token, request))).await;
+        let response = with_timeout(self.kv[replica].range(with_token(token, request))).await;
         response.map(drop).map_err(|status| status.code())
     }
 
     async fn check_at_all_replicas(&mut self, token: &str, want: Result<(), Code>) {
-        for at in 0..self.kv.len() {
-            assert_eq!(self.put(at, token).await, want, "put at {at}");
-            assert_eq!(self.get(at, token, false).await, want, "get at {at}");
-            assert_eq!(self.get(at, token, true).await, want, "serializable get at {at}");
+        for replica in 0..self.kv.len() {
+            assert_eq!(self.put(replica, token).await, want, "put at {replica}");
+            assert_eq!(self.get(replica, token, false).await, want, "get at {replica}");
+            assert_eq!(
+                self.get(replica, token, true).await,
+                want,
+                "stale get at {replica}"
+            );
         }
     }
 }
@@ -95,8 +97,8 @@ async fn enable_auth(cluster: &Cluster, size: usize) -> Clients {
         }),
     };
     rpc(clients.auth[1].role_grant_permission(permission)).await;
-    clients.add(2, "root", "root").await;
-    clients.add(0, "alice", "r").await;
+    clients.add_user(2, "root", "root").await;
+    clients.add_user(0, "alice", "r").await;
     rpc(clients.auth[1].auth_enable(AuthEnableRequest {})).await;
     clients
 }
@@ -105,23 +107,23 @@ async fn enable_auth(cluster: &Cluster, size: usize) -> Clients {
 async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     let cluster = Cluster::start(3).await;
     let mut clients = enable_auth(&cluster, 3).await;
-    for at in 0..3 {
-        let status = with_timeout(clients.auth[at].auth_status(AuthStatusRequest {})).await;
+    for replica in 0..3 {
+        let status = with_timeout(clients.auth[replica].auth_status(AuthStatusRequest {})).await;
         assert_eq!(status.unwrap_err().message(), "etcdserver: user name is empty");
-        assert_eq!(clients.put(at, "00").await, Err(Code::Unauthenticated));
+        assert_eq!(clients.put(replica, "00").await, Err(Code::Unauthenticated));
     }
     let root = clients.log_in(0, "root", "root's").await.unwrap();
-    for at in 0..3 {
-        let alice = clients.log_in(at, "alice", "alice's").await.unwrap();
+    for replica in 0..3 {
+        let alice = clients.log_in(replica, "alice", "alice's").await.unwrap();
         clients.check_at_all_replicas(&alice, Ok(())).await;
     }
     let alice = clients.log_in(0, "alice", "alice's").await.unwrap();
-    for at in 0..3 {
+    for replica in 0..3 {
         let revoke = AuthUserRevokeRoleRequest {
             name: "alice".to_owned(),
             role: "r".to_owned(),
         };
-        let auth = &mut clients.auth[at];
+        let auth = &mut clients.auth[replica];
         rpc(auth.user_revoke_role(with_token(&root, revoke))).await;
         for other in (0..3).rev() {
             assert_eq!(clients.put(other, &alice).await, Err(Code::PermissionDenied));
@@ -134,7 +136,7 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
             user: "alice".to_owned(),
             role: "r".to_owned(),
         };
-        let auth = &mut clients.auth[at];
+        let auth = &mut clients.auth[replica];
         rpc(auth.user_grant_role(with_token(&root, grant))).await;
         clients.check_at_all_replicas(&alice, Ok(())).await;
     }
@@ -145,10 +147,10 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     };
     let changed = clients.auth[2].user_change_password(with_token(&root, change));
     with_timeout(changed).await.unwrap();
-    for at in 0..3 {
-        assert_eq!(clients.put(at, &alice).await, Err(Code::Unauthenticated));
-        assert!(clients.log_in(at, "alice", "alice's").await.is_err());
-        assert!(clients.log_in(at, "alice", "new").await.is_ok());
+    for replica in 0..3 {
+        assert_eq!(clients.put(replica, &alice).await, Err(Code::Unauthenticated));
+        assert!(clients.log_in(replica, "alice", "alice's").await.is_err());
+        assert!(clients.log_in(replica, "alice", "new").await.is_ok());
     }
     cluster.stop().await;
 }
@@ -160,10 +162,10 @@ async fn a_token_outlives_the_replica_that_issued_it() {
     let leader = cluster.leader().await;
     let alice = clients.log_in(leader, "alice", "alice's").await.unwrap();
     cluster.stop_one(leader).await;
-    let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
-    for &at in &others {
-        assert_eq!(clients.put(at, &alice).await, Ok(()));
-        assert_eq!(clients.get(at, &alice, false).await, Ok(()));
+    let others: Vec<usize> = (0..3).filter(|replica| *replica != leader).collect();
+    for &replica in &others {
+        assert_eq!(clients.put(replica, &alice).await, Ok(()));
+        assert_eq!(clients.get(replica, &alice, false).await, Ok(()));
     }
     cluster.stop().await;
 }
@@ -178,9 +180,8 @@ async fn a_joining_replica_serves_nothing_without_a_login() {
     cluster.start_joining(number).await;
     let channel = cluster.channel(number);
     let read = RangeRequest {
-        key: "k".into(),
         serializable: true,
-        ..RangeRequest::default()
+        ..etcd::get("k")
     };
     until("the replica knows that authentication is on", || async {
         let (mut kv, mut maintenance) = (
@@ -202,14 +203,13 @@ async fn without_authentication_probes_and_serializable_reads_need_no_leader() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    cluster.stop_one(3 - leader - follower).await;
+    cluster.stop_one(3 - leader - follower).await; // The other follower.
     cluster.stop_one(follower).await;
     let channel = cluster.channel(leader);
     rpc(MaintenanceClient::new(channel.clone()).status(StatusRequest {})).await;
     let read = RangeRequest {
-        key: "k".into(),
         serializable: true,
-        ..RangeRequest::default()
+        ..etcd::get("k")
     };
     rpc(KvClient::new(channel).range(read)).await;
     cluster.stop().await;

@@ -1,4 +1,4 @@
-//! etcd's operator calls at every replica: members, status, hashes, snapshots and leadership transfer.
+//! Tests etcd's administrative calls: members, status, hashes, snapshots and leadership transfer.
 
 use std::collections::BTreeSet;
 
@@ -74,10 +74,8 @@ async fn members_status_and_hashes_agree_at_every_replica() {
         assert_eq!(members.len(), 3);
 
         let maintenance = &mut clients.maintenance[at];
-        let alarms = with_timeout(maintenance.alarm(AlarmRequest::default()))
-            .await
-            .unwrap();
-        let header = alarms.into_inner().header.unwrap();
+        let alarms = rpc(maintenance.alarm(AlarmRequest::default())).await;
+        let header = alarms.header.unwrap();
         assert_eq!((header.revision, header.member_id), (6, cluster.node(at)));
         let status = rpc(maintenance.status(StatusRequest {})).await;
         assert_eq!(status.leader, cluster.node(leader));
@@ -86,8 +84,7 @@ async fn members_status_and_hashes_agree_at_every_replica() {
             status.db_size > 100_000 && status.raft_applied_index > 0,
             "{status:?}"
         );
-        let hash = with_timeout(maintenance.hash_kv(HashKvRequest { revision: 5 })).await;
-        let hash = hash.unwrap().into_inner();
+        let hash = rpc(maintenance.hash_kv(HashKvRequest { revision: 5 })).await;
         assert_eq!(hash.hash_revision, 5);
         hashes.insert(hash.hash);
     }
@@ -96,14 +93,13 @@ async fn members_status_and_hashes_agree_at_every_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_of_a_follower_is_a_backup() {
+async fn a_snapshot_from_a_follower_can_be_restored_as_a_backup() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     write(&cluster, 40).await;
     let follower = cluster.follower().await;
     let mut clients = AdminClients::connect(&cluster, 3);
-    let stream = with_timeout(clients.maintenance[follower].snapshot(SnapshotRequest {})).await;
-    let mut stream = stream.unwrap().into_inner();
+    let mut stream = rpc(clients.maintenance[follower].snapshot(SnapshotRequest {})).await;
     let (mut bytes, mut remaining) = (Vec::new(), None);
     while let Some(chunk) = with_timeout(stream.message()).await.unwrap() {
         let size = chunk.blob.len() as u64;
@@ -111,6 +107,7 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
         remaining = Some(chunk.remaining_bytes);
         bytes.extend(chunk.blob);
     }
+    // etcd's tools expect a multiple of 512 bytes, followed by a 32-byte SHA-256.
     assert_eq!((remaining, bytes.len() % 512), (Some(0), 32));
     assert!(bytes.len() > 800_000);
 

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::cluster::LONG_TIMEOUT;
 
-/// Cargo builds a package's examples before its tests, beside them.
+/// The path of an example's executable, which Cargo builds before it runs the tests.
 fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let path = test.ancestors().nth(2).unwrap().join("examples").join(name);
@@ -22,12 +22,12 @@ fn example(name: &str) -> PathBuf {
     path
 }
 
-struct Running {
+struct Example {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Running {
+impl Example {
     fn start(name: &str, arguments: &[&str], directory: &Path) -> Self {
         let mut child = Command::new(example(name))
             .args(arguments)
@@ -41,8 +41,7 @@ impl Running {
         Self { child, lines }
     }
 
-    /// Waits for the next line that contains `part`.
-    async fn until(&mut self, part: &str) -> String {
+    async fn wait_for_line(&mut self, part: &str) -> String {
         let mut seen = Vec::new();
         let found = async {
             while let Some(line) = self.lines.next_line().await.unwrap() {
@@ -72,28 +71,28 @@ impl Running {
     }
 }
 
-/// The fencing token at the end of a line, or before a comma.
+/// Parses the number that follows "fencing token" in `line`.
 fn fencing_token(line: &str) -> u64 {
     let number = line.split("fencing token ").nth(1).unwrap();
     number.split(',').next().unwrap().parse().unwrap()
 }
 
 /// Waits until one of the programs leads, and returns the line that it prints.
-async fn next_leader(programs: &mut [Running]) -> String {
+async fn next_leader(programs: &mut [Example]) -> String {
     let lines = programs
         .iter_mut()
-        .map(|program| Box::pin(program.until("fencing token")));
+        .map(|program| Box::pin(program.wait_for_line("fencing token")));
     futures_util::future::select_all(lines).await.0
 }
 
 #[tokio::test]
-async fn three_in_one_moves_the_leaders_task_to_the_next_leader() {
+async fn the_three_in_one_example_moves_the_leaders_task_to_the_next_leader() {
     let directory = tempfile::tempdir().unwrap();
-    let mut program = Running::start("three_in_one", &[], directory.path());
-    program.until("the cluster is ready").await;
-    let first = program.until("fencing token").await;
-    program.until("stopping ").await;
-    let second = program.until("fencing token").await;
+    let mut program = Example::start("three_in_one", &[], directory.path());
+    program.wait_for_line("the cluster is ready").await;
+    let first = program.wait_for_line("fencing token").await;
+    program.wait_for_line("stopping ").await;
+    let second = program.wait_for_line("fencing token").await;
     assert!(
         fencing_token(&second) > fencing_token(&first),
         "{first}, then {second}"
@@ -108,13 +107,13 @@ async fn three_in_one_moves_the_leaders_task_to_the_next_leader() {
 }
 
 #[tokio::test]
-async fn one_per_process_survives_the_death_of_its_leader() {
+async fn the_one_per_process_example_survives_the_death_of_its_leader() {
     let directory = tempfile::tempdir().unwrap();
-    let start = |number| Running::start("one_per_process", &[number], directory.path());
+    let start = |number| Example::start("one_per_process", &[number], directory.path());
     let mut programs = vec![start("0"), start("1"), start("2")];
-    // A replica votes before its program has finished starting and handles SIGINT.
+    // Wait until every program has installed its SIGINT handler; a leader can be elected before that.
     for program in &mut programs {
-        program.until("is the leader of term").await;
+        program.wait_for_line("is the leader of term").await;
     }
     let line = next_leader(&mut programs).await;
     let leader = usize::from(line.as_bytes()["process-".len()] - b'0');

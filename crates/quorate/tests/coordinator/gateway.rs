@@ -1,5 +1,4 @@
-//! etcd's HTTP API on the client port, and the metrics. The differential test compares the gateway with
-//! etcd's gateway.
+//! Tests etcd's JSON gateway, health probes and metrics on the client port. `tests/etcd` compares with etcd.
 
 use std::time::Duration;
 
@@ -13,12 +12,12 @@ use crate::cluster::{Cluster, until, with_timeout};
 use crate::etcd;
 use crate::http::{get, send_request};
 
-/// HTTP/1.0, so that a stream is not chunked.
+/// Sends a POST with extra headers. Uses HTTP/1.0, so that the response is not chunked.
 async fn post_with(address: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
     let length = body.len();
     let request = format!("POST /v3/{path} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
-    let page = send_request(address, &request).await;
-    (page.code, serde_json::from_str(&page.body).expect(&page.body))
+    let reply = send_request(address, &request).await;
+    (reply.code, serde_json::from_str(&reply.body).expect(&reply.body))
 }
 
 async fn post(address: &str, path: &str, body: Value) -> Value {
@@ -68,7 +67,7 @@ impl Stream {
     }
 }
 
-fn sample(page: &str, series: &str) -> f64 {
+fn metric_value(page: &str, series: &str) -> f64 {
     let value = page
         .lines()
         .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
@@ -87,7 +86,7 @@ async fn a_watch_takes_further_requests_and_ends_with_an_error_when_the_replica_
     watch.send(r#"{"create_request":{"key":"Yg==","#).await;
     watch.send(r#""watch_id":7}}"#).await;
     assert_eq!(watch.next().await["result"]["watch_id"], "7");
-    // The end of the request does not end the watch.
+    // An empty chunk ends the request body, which must not end the watch.
     watch.send("").await;
     post(&address, "kv/put", json!({"key": "Yg==", "value": "dg=="})).await;
     let kv =
@@ -169,7 +168,8 @@ async fn a_closed_keepalive_connection_does_not_revoke_its_lease_early() {
     assert_eq!(kept["result"]["TTL"], "600");
     let mut stream = Stream::open(address, "lease/keepalive", r#"{"ID":2}"#).await;
     assert_eq!(stream.next().await["result"]["TTL"], "600");
-    // `orphan_grace` revokes a lease early only if its broken stream had been open for a second.
+    // A gRPC stream that breaks after more than a second loses its lease after `orphan_grace`. Break this
+    // gateway stream equally late: gateway streams are exempt, so both leases must survive.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     drop(stream);
     tokio::time::sleep(Duration::from_millis(2_500)).await;
@@ -179,7 +179,7 @@ async fn a_closed_keepalive_connection_does_not_revoke_its_lease_early() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn probes_follow_alarms_and_the_loss_of_quorum() {
+async fn health_probes_fail_on_an_alarm_or_loss_of_quorum() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
@@ -211,13 +211,13 @@ async fn probes_follow_alarms_and_the_loss_of_quorum() {
     for number in (0..3).filter(|number| *number != leader) {
         cluster.stop_one(number).await;
     }
-    let alone = ["/health", "/readyz", "/health?serializable=true", "/livez"];
-    assert_eq!(codes(&alone).await, [503, 503, 200, 200]);
+    let probes = ["/health", "/readyz", "/health?serializable=true", "/livez"];
+    assert_eq!(codes(&probes).await, [503, 503, 200, 200]);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_counts_its_calls() {
+async fn a_follower_exports_grpc_and_etcd_metrics() {
     let cluster = Cluster::start(3).await;
     let follower = cluster.follower().await;
     let address = &cluster.members[follower].client_address;
@@ -235,7 +235,7 @@ async fn a_follower_counts_its_calls() {
     let watch = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
     let page = until("the watch ends with its connection", || async {
         let page = get(address, "/metrics").await.body;
-        (sample(&page, &handled("Aborted", watch)) > 0.0).then_some(page)
+        (metric_value(&page, &handled("Aborted", watch)) > 0.0).then_some(page)
     })
     .await;
     let exact = [
@@ -255,7 +255,7 @@ async fn a_follower_counts_its_calls() {
         ("etcd_server_has_leader".to_owned(), 1.0),
     ];
     for (series, want) in exact {
-        assert_eq!(sample(&page, &series), want, "{series}");
+        assert_eq!(metric_value(&page, &series), want, "{series}");
     }
     for series in [
         "process_resident_memory_bytes",
@@ -268,7 +268,7 @@ async fn a_follower_counts_its_calls() {
         "etcd_network_client_grpc_received_bytes_total",
         "etcd_network_client_grpc_sent_bytes_total",
     ] {
-        assert!(sample(&page, series) > 0.0, "{series}");
+        assert!(metric_value(&page, series) > 0.0, "{series}");
     }
     assert!(page.ends_with("# EOF\n") && page.matches("# EOF").count() == 1);
     cluster.stop().await;

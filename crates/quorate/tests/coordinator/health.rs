@@ -1,4 +1,4 @@
-//! gRPC health and reflection.
+//! Tests the gRPC health and reflection services.
 
 use std::collections::BTreeSet;
 
@@ -15,33 +15,33 @@ use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse
 
 use crate::cluster::{Cluster, receive, rpc};
 
-fn named(service: &str) -> HealthCheckRequest {
+fn request_for(service: &str) -> HealthCheckRequest {
     HealthCheckRequest {
         service: service.to_owned(),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_follows_readiness() {
+async fn health_is_serving_only_while_the_replica_is_ready() {
     let mut cluster = Cluster::start(3).await;
     let mut health = HealthClient::new(cluster.channel(0));
     for service in ["", "quorate.v1.Root", "quorate.v1.Writes"] {
-        let response = rpc(health.check(named(service))).await;
+        let response = rpc(health.check(request_for(service))).await;
         assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
     }
-    let unknown = health.check(named("quorate.v2.Root")).await.unwrap_err();
+    let unknown = health.check(request_for("quorate.v2.Root")).await.unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound);
-    let mut watched = rpc(health.watch(named("quorate.v2.Root"))).await;
+    let mut watched = rpc(health.watch(request_for("quorate.v2.Root"))).await;
     let first = receive(&mut watched).await;
     assert_eq!(first.status(), ServingStatus::ServiceUnknown);
 
     // Without a majority there is no leader, so no replica is ready.
-    let mut watched = rpc(health.watch(named(""))).await;
+    let mut watched = rpc(health.watch(request_for(""))).await;
     assert_eq!(receive(&mut watched).await.status(), ServingStatus::Serving);
     cluster.stop_one(1).await;
     cluster.stop_one(2).await;
     assert_eq!(receive(&mut watched).await.status(), ServingStatus::NotServing);
-    let response = rpc(health.check(named(""))).await;
+    let response = rpc(health.check(request_for(""))).await;
     assert_eq!(response.status(), ServingStatus::NotServing);
     cluster.stop().await;
 }
@@ -57,7 +57,7 @@ async fn reflect(cluster: &Cluster, query: MessageRequest) -> ServerReflectionRe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reflection_lists_all_services_and_describes_them_whole() {
+async fn reflection_lists_all_services_and_serves_their_proto_files_with_all_imports() {
     let cluster = Cluster::start(1).await;
     let listed = reflect(&cluster, MessageRequest::ListServices(String::new())).await;
     let Some(MessageResponse::ListServicesResponse(listed)) = listed.message_response else {
@@ -84,20 +84,20 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
     assert!(names.contains("grpc.health.v1.Health"));
     let mut health = HealthClient::new(cluster.channel(0));
     for name in names.iter().filter(|name| !name.starts_with("grpc.")) {
-        let response = health.check(named(name)).await;
+        let response = health.check(request_for(name)).await;
         assert!(
             response.is_ok(),
-            "{name} is served, and its health is unknown: {response:?}"
+            "{name} is served, but its health check fails: {response:?}"
         );
     }
 
-    // A tool that reads files by name, one import after the other, finds them all.
-    let mut wanted = vec![
+    // Fetch proto files by name and follow their imports, as a tool would. None may be missing.
+    let mut to_fetch = vec![
         "quorate/v1/write.proto".to_owned(),
         "google/rpc/status.proto".to_owned(),
     ];
     let mut fetched = BTreeSet::new();
-    while let Some(name) = wanted.pop() {
+    while let Some(name) = to_fetch.pop() {
         if !fetched.insert(name.clone()) {
             continue;
         }
@@ -107,7 +107,7 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
         };
         for bytes in files.file_descriptor_proto {
             let file = prost_types::FileDescriptorProto::decode(bytes.as_slice()).unwrap();
-            wanted.extend(file.dependency);
+            to_fetch.extend(file.dependency);
         }
     }
     assert!(

@@ -1,4 +1,4 @@
-//! Garbage, malformed requests and abusive clients. None of it may affect other clients.
+//! Tests that garbage, malformed requests and abusive clients do not affect other clients.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ async fn garbage_on_every_port_harms_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn oversized_and_missing_request_headers_are_cut_off() {
+async fn oversized_and_missing_request_headers_close_the_connection() {
     let cluster = Cluster::start(1).await;
     let http = cluster.at(0).http_address().unwrap().to_owned();
     let long = format!("GET / HTTP/1.1\r\nHost: x\r\nX: {}\r\n\r\n", "y".repeat(100_000));
@@ -151,10 +151,10 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
     let cases: Vec<(&str, Vec<u8>)> = vec![
         ("no message", vec![]),
         ("not protobuf", framed(&[0xff; 64])),
-        ("a length beyond the end", framed(&[0x0a, 0x7f, 1, 2, 3])),
+        ("a field longer than the message", framed(&[0x0a, 0x7f, 1, 2, 3])),
         ("text that is not UTF-8", framed(&[0x12, 2, 0xc3, 0x28])),
         (
-            "a frame that promises four gigabytes",
+            "a length prefix of four gigabytes",
             vec![0, 0xff, 0xff, 0xff, 0xff],
         ),
         ("endless nesting", framed(&[0x0a; 5_000])),
@@ -217,7 +217,7 @@ async fn oversized_requests_are_rejected_before_they_are_proposed() {
     let status = root
         .create_collection(request)
         .await
-        .expect_err("beyond the log's limit");
+        .expect_err("the request exceeds the size of a log entry");
     assert_eq!(malformed_field(&status), "request");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
 
@@ -301,7 +301,7 @@ async fn unknown_or_invalid_values_are_reported_with_their_field() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_opens_thousands_of_streams_and_leaves_affects_no_other() {
+async fn a_client_that_opens_thousands_of_streams_and_disconnects_affects_no_other_client() {
     let cluster = Cluster::start(1).await;
     let connection = channel(&cluster.members[0].client_address);
     let mut streams = Vec::new();

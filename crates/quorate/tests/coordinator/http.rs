@@ -1,4 +1,4 @@
-//! The HTTP endpoints, tested with raw requests.
+//! Tests the HTTP port's probes, metrics and status with raw requests.
 
 use quorate_api::v1;
 use quorate_api::v1::cluster_client::ClusterClient;
@@ -58,7 +58,7 @@ async fn every_path_responds_as_documented() {
     );
     for line in ["quorate_is_ready 1", "quorate_has_leader 1", "# EOF"] {
         assert!(
-            page.body.lines().any(|have| have == line),
+            page.body.lines().any(|actual| actual == line),
             "{line} is missing in\n{}",
             page.body
         );
@@ -154,7 +154,7 @@ async fn a_fault_fails_the_liveness_probe_and_ends_every_stream() {
             break cancelled;
         }
     };
-    assert_eq!(last.compacted_below, 0);
+    assert_eq!(last.compacted_below, 0, "a compaction is not the cause");
     let status = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await

@@ -1,5 +1,4 @@
-//! Joining a cluster: members that are added before they start, and root's approval while authentication is
-//! on.
+//! Tests joining a cluster. While authentication is on, the root user must first add the new member.
 
 use quorate::MemoryDisk;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
@@ -15,18 +14,14 @@ pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learne
         is_learner,
     };
     let mut client = ClusterClient::new(cluster.channel(0));
-    let added = with_timeout(client.member_add(with_token(token, request))).await;
-    added.unwrap().into_inner().member.unwrap()
+    let added = rpc(client.member_add(with_token(token, request))).await;
+    added.member.unwrap()
 }
 
-async fn listed(cluster: &Cluster, id: u64) -> Option<Member> {
+async fn lookup(cluster: &Cluster, id: u64) -> Option<Member> {
     let mut client = ClusterClient::new(cluster.channel(1));
-    let list = with_timeout(client.member_list(MemberListRequest { linearizable: true })).await;
-    list.unwrap()
-        .into_inner()
-        .members
-        .into_iter()
-        .find(|member| member.id == id)
+    let list = rpc(client.member_list(MemberListRequest { linearizable: true })).await;
+    list.members.into_iter().find(|member| member.id == id)
 }
 
 async fn assert_rejected(cluster: &Cluster, number: usize) {
@@ -43,14 +38,14 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
     .await;
 }
 
-async fn joined(cluster: &Cluster, number: usize) -> u64 {
+async fn wait_for_join(cluster: &Cluster, number: usize) -> u64 {
     let replica = cluster.at(number).replica();
     until_true("the replica has caught up", || !replica.is_behind()).await;
     cluster.node(number)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_added_first_starts_under_its_id_and_in_its_role() {
+async fn a_member_added_before_it_starts_keeps_its_id_and_its_learner_or_voter_role() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let (learner, voter) = (cluster.reserve_member().await, cluster.reserve_member().await);
@@ -61,23 +56,23 @@ async fn a_member_that_is_added_first_starts_under_its_id_and_in_its_role() {
     cluster.transfer().await;
     for (number, unstarted) in [learner, voter].into_iter().zip(&added) {
         assert!(unstarted.name.is_empty() && unstarted.client_ur_ls.is_empty());
-        assert_eq!(listed(&cluster, unstarted.id).await.as_ref(), Some(unstarted));
+        assert_eq!(lookup(&cluster, unstarted.id).await.as_ref(), Some(unstarted));
         cluster.start_joining(number).await;
-        assert_eq!(joined(&cluster, number).await, unstarted.id);
+        assert_eq!(wait_for_join(&cluster, number).await, unstarted.id);
     }
     until("the voter is promoted", || async {
-        listed(&cluster, added[1].id)
+        lookup(&cluster, added[1].id)
             .await
             .filter(|member| !member.is_learner)
     })
     .await;
-    let member = listed(&cluster, added[0].id).await.unwrap();
+    let member = lookup(&cluster, added[0].id).await.unwrap();
     assert_eq!((member.name.as_str(), member.is_learner), ("r3", true));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_authentication_a_new_replica_waits_for_root() {
+async fn with_authentication_a_new_replica_waits_until_root_adds_it() {
     let mut cluster = Cluster::start(1).await;
     enable_auth(&cluster).await;
     let token = log_in(&cluster, 0, "root").await;
@@ -89,7 +84,7 @@ async fn with_authentication_a_new_replica_waits_for_root() {
     cluster.start_joining(first).await;
     assert_rejected(&cluster, first).await;
     let again = add(&cluster, &token, first, true).await.id;
-    assert_eq!(joined(&cluster, first).await, again);
+    assert_eq!(wait_for_join(&cluster, first).await, again);
     assert_ne!(again, id);
 
     let second = cluster.join().await;
@@ -107,7 +102,7 @@ async fn with_authentication_a_new_replica_waits_for_root() {
     );
     assert_rejected(&cluster, second).await;
     root.cluster().add_pending_member(request).await.unwrap();
-    joined(&cluster, second).await;
+    wait_for_join(&cluster, second).await;
     assert_eq!(root.cluster().pending_members().await.unwrap(), []);
     cluster.stop().await;
 }
@@ -131,7 +126,7 @@ async fn with_authentication_a_wiped_replica_rejoins_only_at_its_old_address() {
     cluster.members[2] = old;
     cluster.start_joining(2).await;
     assert!(
-        joined(&cluster, 2).await > 3,
+        wait_for_join(&cluster, 2).await > 3,
         "the replica must get a new node id"
     );
     cluster.stop().await;

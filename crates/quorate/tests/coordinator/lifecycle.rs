@@ -22,11 +22,11 @@ use crate::cluster::{
 async fn data_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let network = Arc::new(ReservedPorts::default());
-    let listed = network.member("solo").await;
+    let member = network.member("solo").await;
     let start = || {
         Coordinator::builder()
             .name("solo")
-            .replicas([listed.clone()])
+            .replicas([member.clone()])
             .data_dir(directory.path().join("data"))
             .bind("127.0.0.1")
             .network(Arc::clone(&network) as Arc<dyn Network>)
@@ -34,7 +34,7 @@ async fn data_survives_a_restart() {
     };
     let first = start().await.unwrap();
     with_timeout(first.ready()).await.unwrap();
-    let client = Client::connect([listed.client_address.clone()]).unwrap();
+    let client = Client::connect([member.client_address.clone()]).unwrap();
     let created = client.root().create_database(database("kept")).await.unwrap();
     with_timeout(first.shutdown()).await;
 
@@ -59,12 +59,12 @@ async fn data_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn startup_errors_are_one_line_and_leave_no_port_open() {
     let network = Arc::new(ReservedPorts::default());
-    let listed = network.member("solo").await;
+    let member = network.member("solo").await;
     let builder = || {
         let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap();
         Coordinator::builder()
             .name("solo")
-            .replicas([listed.clone()])
+            .replicas([member.clone()])
             .store(Arc::new(store))
             .bind("127.0.0.1")
     };
@@ -76,7 +76,7 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
     let taken = line(builder().start().await);
     let want = format!(
         "the address {} (for liveness links) is in use; stop",
-        listed.liveness_address
+        member.liveness_address
     );
     assert!(taken.starts_with(&want) && !taken.contains('\n'), "{taken}");
     let http = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -86,7 +86,7 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
     let taken = line(taken.start().await);
     assert!(taken.contains("(for HTTP) is in use"), "{taken}");
 
-    // Nothing was left behind: the same ports, now free, can be bound.
+    // After two more failed starts, a start on the same ports must succeed: no failure left a port open.
     let elsewhere = line(builder().bind("192.0.2.1").start().await);
     assert!(
         elsewhere.contains("does not belong to this machine"),
@@ -102,11 +102,11 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
     with_timeout(started.ready()).await.unwrap();
     with_timeout(started.shutdown()).await;
     for address in [
-        &listed.client_address,
-        &listed.peer_address,
-        &listed.liveness_address,
+        &member.client_address,
+        &member.peer_address,
+        &member.liveness_address,
     ] {
-        assert!(Tcp.dial(address).await.is_err(), "{address} is closed");
+        assert!(Tcp.dial(address).await.is_err(), "{address} must be closed");
     }
 }
 
@@ -178,13 +178,13 @@ async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
     let mut root = RootClient::new(cluster.channel(2));
     let mut request = Request::new(database("held"));
     request.set_timeout(LONG_TIMEOUT);
-    let held = tokio::spawn(async move { root.create_database(request).await });
+    let waiting = tokio::spawn(async move { root.create_database(request).await });
     let mut topology = cluster.watch_topology(2).await;
     receive(&mut topology).await;
     let began = Instant::now();
     cluster.stop_one(2).await;
-    assert!(began.elapsed() < LONG_TIMEOUT / 2, "the drain is bounded");
-    let status = with_timeout(held)
+    assert!(began.elapsed() < LONG_TIMEOUT / 2, "stopping must not wait");
+    let status = with_timeout(waiting)
         .await
         .unwrap()
         .expect_err("there was no leader");
@@ -221,7 +221,7 @@ async fn several_clusters_run_in_one_process() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     let network = Arc::new(ReservedPorts::default());
-    let listed = [
+    let members = [
         network.member("a").await,
         network.member("b").await,
         network.member("c").await,
@@ -229,7 +229,7 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap();
     let alone = Coordinator::builder()
         .name("a")
-        .replicas(listed.clone())
+        .replicas(members.clone())
         .store(Arc::new(store))
         .bind("127.0.0.1")
         .http("127.0.0.1:0")
@@ -245,7 +245,7 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     })
     .await;
     assert_eq!(page.code, 503);
-    let mut cluster_client = ClusterClient::new(crate::cluster::channel(&listed[0].client_address));
+    let mut cluster_client = ClusterClient::new(crate::cluster::channel(&members[0].client_address));
     let mut topology = rpc(cluster_client.watch_topology(v1::WatchTopologyRequest::default())).await;
     let first = receive(&mut topology).await;
     assert_eq!(
@@ -254,7 +254,7 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     );
     let status = rpc(cluster_client.status(v1::StatusRequest {})).await;
     assert_eq!(status.role(), v1::Role::Forming);
-    let mut root = RootClient::new(crate::cluster::channel(&listed[0].client_address));
+    let mut root = RootClient::new(crate::cluster::channel(&members[0].client_address));
     let status = root
         .create_database(database("early"))
         .await

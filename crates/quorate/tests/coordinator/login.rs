@@ -1,4 +1,4 @@
-//! Logins and tokens, mostly through the Rust client.
+//! Tests logins and tokens, mostly through the Rust client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, until, with_timeout};
 
 pub(crate) const PASSWORD: &str = "secret";
 
-/// Adds the users `root` and `worker`, which has no role, and enables authentication.
+/// Adds the users `root` (with the root role) and `worker` (without a role), and enables authentication.
 pub(crate) async fn enable_auth(cluster: &Cluster) {
     cluster.settled().await;
     enable_auth_at(cluster.channel(0)).await;
@@ -49,8 +49,8 @@ pub(crate) async fn log_in(cluster: &Cluster, number: usize, name: &str) -> Stri
         name: name.to_owned(),
         password: PASSWORD.to_owned(),
     };
-    let response = with_timeout(AuthClient::new(cluster.channel(number)).authenticate(request)).await;
-    response.unwrap().into_inner().token
+    let response = rpc(AuthClient::new(cluster.channel(number)).authenticate(request)).await;
+    response.token
 }
 
 pub(crate) fn with_token<T>(token: &str, message: T) -> Request<T> {
@@ -149,7 +149,7 @@ async fn the_client_logs_in_again_when_its_token_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_require_login_calls_and_streams_log_in_by_themselves() {
+async fn with_require_login_the_client_logs_in_automatically_for_calls_and_streams() {
     let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
     let anonymous = cluster.client().with_deadline(LONG_TIMEOUT);
     anonymous
@@ -241,7 +241,7 @@ async fn an_unused_token_expires_after_the_configured_lifetime_on_an_idle_cluste
     enable_auth(&cluster).await;
     let token = log_in(&cluster, 0, "root").await;
     until("the token has expired", || async {
-        // Each use extends the lifetime.
+        // Each use extends the token's lifetime, so wait longer than that between uses.
         sleep(2 * TTL).await;
         (use_token(&cluster, 1, &token).await == Err(Code::Unauthenticated)).then_some(())
     })

@@ -1,4 +1,4 @@
-//! A follower redirects calls to the leader, and holds them (makes them wait) while there is no leader.
+//! Tests that a follower redirects calls to the leader, and makes them wait while there is no leader.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
                 .map(drop),
         ),
         (
-            "ids",
+            "an id allocation",
             ids.alloc_id(v1::AllocIdRequest {
                 count: 1,
                 request: None,
@@ -71,7 +71,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         ),
         ("a registration", registered.map(drop)),
         (
-            "sessions",
+            "a session listing",
             sessions
                 .list_sessions(v1::ListSessionsRequest::default())
                 .await
@@ -207,16 +207,16 @@ async fn a_single_replica_cannot_transfer_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
+async fn calls_wait_while_there_is_no_leader_and_fail_at_their_deadline() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     let (alone, other) = (others[0], others[1]);
-    // Settle first, so that this test's write is the first to hit the failing disk.
+    // Wait for background writes to end, so that this test's write is the first to hit the failing disk.
     cluster.settled().await;
     cluster.stop_one(other).await;
-    // Fail the leader's disk: a graceful stop would transfer leadership, and an isolated leader responds at
-    // once.
+    // Remove the leader by failing its disk. A graceful stop would transfer leadership, and a leader
+    // without a majority would respond at once instead of making calls wait.
     cluster.disks[leader].fail_writes(true);
     let mut root = RootClient::new(cluster.channel(leader));
     let status = root
@@ -234,7 +234,7 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
     // The replica reports the outcome before the caller's timeout expires.
     let call_timeout = Duration::from_millis(400);
     let began = Instant::now();
-    let mut request = Request::new(database("held"));
+    let mut request = Request::new(database("waiting"));
     request.set_timeout(call_timeout);
     let status = root
         .create_database(request)
@@ -258,13 +258,13 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
         (Code::Unavailable, Some("not-executed"))
     );
 
-    // A held call goes through as soon as there is a leader again, here or by a redirect.
-    let mut held = root.clone();
-    let mut request = Request::new(collection("held"));
+    // Once there is a leader again, a waiting call either succeeds here or is redirected.
+    let mut waiting = root.clone();
+    let mut request = Request::new(collection("waiting"));
     request.set_timeout(LONG_TIMEOUT);
-    let held = tokio::spawn(async move { held.create_collection(request).await });
+    let waiting = tokio::spawn(async move { waiting.create_collection(request).await });
     cluster.start_one(other).await;
-    match with_timeout(held).await.unwrap() {
+    match with_timeout(waiting).await.unwrap() {
         Ok(created) => assert!(created.into_inner().collection_id > 0),
         Err(status) => {
             let seen: Vec<_> = cluster

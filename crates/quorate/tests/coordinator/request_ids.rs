@@ -1,5 +1,5 @@
-//! A write with a request id is executed once, however often it is sent. The `floor` of an id is the lowest
-//! sequence number whose result the client still awaits.
+//! Tests that a write with a request id is executed once, however often it is sent. An id's `floor` is the
+//! lowest sequence number whose result the client still awaits.
 
 use quorate_api::v1;
 use quorate_api::v1::clients_client::ClientsClient;

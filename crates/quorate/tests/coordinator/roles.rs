@@ -1,4 +1,5 @@
-//! Role elections through the Rust client.
+//! Tests leader election for external services. Candidates compete for a named role; the active one has a
+//! grant, with a fencing token and a deadline that its heartbeats extend. "Leader" means the Raft leader.
 
 use std::time::{Duration, Instant};
 
@@ -33,11 +34,11 @@ async fn wait_stopping(candidate: &Candidate) -> Grant {
 }
 
 /// Waits for the result of a heartbeat that is sent from now on, or for the loss of the grant.
-async fn renewed(candidate: &Candidate) -> RoleState {
-    renewed_for(candidate, quorate_client::ROLE_TTL_DEFAULT).await
+async fn next_default_renewal(candidate: &Candidate) -> RoleState {
+    next_renewal(candidate, quorate_client::ROLE_TTL_DEFAULT).await
 }
 
-async fn renewed_for(candidate: &Candidate, ttl: Duration) -> RoleState {
+async fn next_renewal(candidate: &Candidate, ttl: Duration) -> RoleState {
     let after = Instant::now() + ttl;
     wait_for_state(candidate, |state| match state {
         RoleState::Active(grant) | RoleState::Stopping(grant) => grant.deadline > after,
@@ -51,7 +52,7 @@ fn state(candidate: &Candidate) -> RoleState {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_role_moves_in_order_by_priority_transfer_and_preemption() {
+async fn the_role_moves_by_priority_transfer_and_preemption_with_increasing_tokens() {
     let cluster = Cluster::start(1).await;
     let (client, roles) = (cluster.client(), cluster.client().roles());
     let a = join(&client, "a", 1).await;
@@ -74,7 +75,7 @@ async fn the_role_moves_in_order_by_priority_transfer_and_preemption() {
 
     assert_eq!(roles.transfer(ROLE, Some("b")).await.unwrap().successor, "b");
     wait_stopping(&c).await;
-    assert!(matches!(renewed(&c).await, RoleState::Stopping(_)));
+    assert!(matches!(next_default_renewal(&c).await, RoleState::Stopping(_)));
     assert_eq!(state(&b), RoleState::Standby);
     c.release(second.token);
     let third = wait_active(&b).await;
@@ -108,11 +109,11 @@ async fn a_leader_change_does_not_move_the_role_and_a_lost_quorum_ends_the_grant
     let b = join(&client, "b", 2).await;
 
     cluster.transfer().await;
-    assert!(matches!(renewed_for(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
+    assert!(matches!(next_renewal(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
     let crashed = cluster.take(cluster.leader().await);
     crashed.replica().stop().await;
     drop(crashed);
-    assert!(matches!(renewed_for(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
+    assert!(matches!(next_renewal(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
 
     let follower = cluster.follower().await;
     cluster.stop_one(follower).await;
@@ -151,11 +152,11 @@ async fn a_successor_waits_for_the_deadline_of_a_dead_holder_while_leaders_keep_
             sleep(Duration::from_millis(300)).await;
         }
     };
-    let (next, at) = tokio::select! {
+    let (next, granted_at) = tokio::select! {
         granted = granted => granted,
         never = change_leaders => never,
     };
-    assert!(next.token > grant.token && at > grant.deadline);
+    assert!(next.token > grant.token && granted_at > grant.deadline);
     cluster.stop().await;
 }
 
@@ -170,10 +171,10 @@ async fn after_a_revoke_the_successor_waits_for_the_deadline_of_a_holder_that_do
     assert!(revoked.holder.unwrap().revoked);
     wait_stopping(&a).await;
     let next = wait_active(&b).await;
-    let at = Instant::now();
+    let granted_at = Instant::now();
     let lost = wait_for_state(&a, |state| matches!(state, RoleState::Lost(_))).await;
     let grant = lost.grant().unwrap();
-    assert!(next.token > grant.token && at > grant.deadline);
+    assert!(next.token > grant.token && granted_at > grant.deadline);
     cluster.stop().await;
 }
 
@@ -189,7 +190,7 @@ async fn wait_returns_when_the_holder_changes() {
     tokio::select! {
         biased;
         () = &mut changed => panic!("a renewal must not end the wait"),
-        _ = renewed(&a) => {}
+        _ = next_default_renewal(&a) => {}
     }
     a.resign().await.unwrap();
     with_timeout(changed).await;
@@ -197,7 +198,7 @@ async fn wait_returns_when_the_holder_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_cluster_waits_out_a_grant_that_its_backup_lacks() {
+async fn a_restored_cluster_waits_for_the_expiry_of_a_grant_made_after_the_backup() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Worker sessions, through the client and through raw streams.
+//! Tests worker sessions. A session is *fenced* once it has expired or a newer session has replaced it.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ impl SessionStream {
     pub(crate) async fn closed(&mut self) -> v1::SessionClosed {
         match self.next().await.unwrap() {
             Some(ResponseKind::Closed(closed)) => {
-                assert_eq!(self.next().await.unwrap(), None, "nothing follows");
+                assert_eq!(self.next().await.unwrap(), None, "no message follows the close");
                 closed
             }
             other => panic!("not closed: {other:?}"),
@@ -84,7 +84,6 @@ impl SessionStream {
     }
 }
 
-/// Long enough that no session of these tests expires.
 const LONG_TTL_MS: u64 = 600_000;
 
 pub(crate) fn new_session(name: &str) -> v1::OpenSession {
@@ -193,7 +192,7 @@ async fn a_second_session_of_a_worker_fences_the_first_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed() {
+async fn a_broken_stream_ends_its_session_after_the_grace_period_unless_it_is_resumed() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let mut first = SessionStream::open(&cluster, 0, new_session("resumed")).await;
@@ -255,7 +254,7 @@ async fn a_session_without_keepalives_expires_and_its_stream_is_notified() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_leader_sends_every_stream_to_the_new_one() {
+async fn a_leader_change_redirects_every_stream_to_the_new_leader() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let mut streams = Vec::new();
@@ -273,7 +272,7 @@ async fn a_change_of_leader_sends_every_stream_to_the_new_one() {
     for (opened, mut stream) in streams {
         let closed = stream.closed().await;
         assert_eq!(closed.why(), Why::LeaderChanged);
-        let hint = closed.leader.expect("a hint");
+        let hint = closed.leader.expect("the new leader is named");
         assert_eq!(
             (hint.node_id, &hint.address),
             (cluster.node(leader), &cluster.members[leader].client_address)

@@ -1,5 +1,4 @@
-//! Shard views (the location of each segment of a shard) as a shard leader receives them, tested through raw
-//! streams.
+//! Tests shard views: the location of each segment of a shard, as sent to the shard's leading query node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,11 +20,11 @@ struct QueryNode {
     stream: SessionStream,
     /// The location of each segment, with the name of the node that has it.
     view: BTreeMap<u64, (Place, String)>,
-    names: BTreeMap<u64, String>,
-    /// Assignments that it has not reported as held yet.
+    nodes: BTreeMap<u64, String>,
+    /// Assignments that this node has not yet reported as loaded (`Held`).
     unconfirmed: Vec<v1::Assignment>,
     released: Vec<v1::Work>,
-    /// The number of the latest view, which it must confirm.
+    /// The number of the latest view, which this node must confirm.
     view_number: u64,
     reports: u64,
 }
@@ -40,7 +39,7 @@ impl QueryNode {
         Self {
             stream,
             view: BTreeMap::new(),
-            names: BTreeMap::new(),
+            nodes: BTreeMap::new(),
             unconfirmed: Vec::new(),
             released: Vec::new(),
             view_number: 0,
@@ -69,12 +68,12 @@ impl QueryNode {
                 self.view.clear();
             }
             let names = shard.nodes.into_iter().map(|node| (node.worker_id, node.name));
-            self.names.extend(names);
+            self.nodes.extend(names);
             for id in shard.gone_segment_ids {
                 self.view.remove(&id);
             }
             for segment in shard.segments {
-                let at = self.names.get(&segment.worker_id).cloned().unwrap_or_default();
+                let at = self.nodes.get(&segment.worker_id).cloned().unwrap_or_default();
                 self.view.insert(segment.segment_id, (segment.place(), at));
             }
         }
@@ -82,7 +81,6 @@ impl QueryNode {
         false
     }
 
-    /// Waits until the view places a segment at this location.
     async fn wait_for_location(&mut self, segment: u64, place: Place, node: &str) {
         while self.view.get(&segment) != Some(&(place, node.to_owned())) {
             self.receive().await;
@@ -116,7 +114,7 @@ impl QueryNode {
     }
 }
 
-/// Writes rows into a segment of the first shard, and returns the segment once it is flushed.
+/// Writes and flushes a segment of shard 0, and returns its id. `fence` is the data node's session and epoch.
 async fn flushed_segment(client: &Client, collection_id: u64, fence: Fence, leader: &mut QueryNode) -> u64 {
     let partitions = v1::ListPartitionsRequest {
         collection: "c".to_owned(),
@@ -169,7 +167,7 @@ async fn flushed_segment(client: &Client, collection_id: u64, fence: Fence, lead
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere() {
+async fn a_node_keeps_a_segment_until_the_shard_leader_confirms_its_new_location() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
@@ -192,6 +190,7 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     let mut q1 = QueryNode::open(&cluster, "q1").await;
     q1.confirm_held(v1::WorkKind::QueryChannel).await;
     let segment = flushed_segment(&client, collection_id, fence, &mut q1).await;
+    // `Place::Leader`: the segment is flushed, but the shard leader serves it until a node has loaded it.
     q1.wait_for_location(segment, Place::Leader, "").await;
     q1.confirm_held(v1::WorkKind::QuerySegment).await;
     q1.wait_for_location(segment, Place::Node, "q1").await;

@@ -1,4 +1,4 @@
-//! A client on a slow link, or one that pauses, keeps its connection.
+//! Tests that a slow or paused client keeps its connection, unless a lease policy or keepalive closes it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::cluster::{Cluster, receive, rpc, with_timeout};
 use crate::etcd;
 
-/// The link carries one chunk from the replica to the client and then pauses, for at most 64 KiB/s.
+/// The link carries one chunk from the replica to the client per `CHUNK_TIME`, which gives 64 KiB/s.
 const CHUNK_BYTES: usize = 4_096;
 const CHUNK_TIME: Duration = Duration::from_micros(62_500);
 /// Takes at least eight seconds to transfer, twice as long as a lease holder may be silent.
@@ -105,8 +105,7 @@ async fn watch_key(channel: Channel) -> Streaming<WatchResponse> {
             ..WatchCreateRequest::default()
         })),
     };
-    let opened = with_timeout(WatchClient::new(channel).watch(stream::iter([create]))).await;
-    let mut responses = opened.unwrap().into_inner();
+    let mut responses = rpc(WatchClient::new(channel).watch(stream::iter([create]))).await;
     assert!(receive(&mut responses).await.created);
     responses
 }
@@ -118,8 +117,8 @@ async fn next_value_bytes(responses: &mut Streaming<WatchResponse>) -> usize {
 
 async fn keep_alive(channel: Channel) -> Streaming<LeaseKeepAliveResponse> {
     let mut client = LeaseClient::new(channel);
-    let granted = with_timeout(client.lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })).await;
-    let id = granted.unwrap().into_inner().id;
+    let granted = rpc(client.lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })).await;
+    let id = granted.id;
     let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
     let mut responses = rpc(client.lease_keep_alive(requests)).await;
     assert_eq!(receive(&mut responses).await.ttl, 600);
@@ -127,7 +126,7 @@ async fn keep_alive(channel: Channel) -> Streaming<LeaseKeepAliveResponse> {
 }
 
 #[tokio::test]
-async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_tracks() {
+async fn a_lease_holder_stays_connected_while_it_slowly_receives_a_large_value_or_event() {
     let cluster = with_lease_policy().await;
     let link = SlowLink::default();
     let (reader, watcher) = (link.channel(&cluster), link.channel(&cluster));
@@ -141,7 +140,7 @@ async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_tr
     let mut reader = KvClient::new(reader);
     let (read, event_bytes) = tokio::join!(with_timeout(reader.range(range)), next_value_bytes(&mut events));
     assert_eq!(read.unwrap().into_inner().kvs[0].value.len(), VALUE_BYTES);
-    // A closed connection would still have delivered what was in the socket's buffer.
+    // A second event proves that the connection is open: the first may have come from the socket's buffer.
     put(&cluster, 1).await;
     assert_eq!(
         (event_bytes, next_value_bytes(&mut events).await),
@@ -172,7 +171,7 @@ async fn the_rust_client_downloads_a_backup_whose_chunks_take_longer_than_its_de
 }
 
 #[tokio::test]
-async fn a_pause_ends_only_the_connection_that_the_lease_policy_tracks() {
+async fn a_pause_disconnects_only_a_lease_holder_under_a_lease_policy() {
     let (plain, strict) = tokio::join!(Cluster::start(1), with_lease_policy());
     let link = SlowLink::default();
     let (plain_holder, strict_holder) = (link.channel(&plain), link.channel(&strict));

@@ -1,4 +1,4 @@
-//! Backups through the gRPC API and through the library.
+//! Tests taking backups through the gRPC API and through the library.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ async fn fill(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     let cluster = Cluster::start(3).await;
-    // Two backups of one state are compared: the leader must not raise the feature level between them.
+    // Two backups of one state are compared: the leader must make no background write between them.
     cluster.settled().await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let status = save(&cluster, follower)
@@ -97,7 +97,6 @@ async fn stalled_downloads_block_only_other_downloads() {
     let status = save(&cluster, 0).await.expect_err("two downloads are in flight");
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
-    // Writes go on meanwhile.
     let client = cluster.client();
     client
         .root()
@@ -111,6 +110,6 @@ async fn stalled_downloads_block_only_other_downloads() {
     })
     .await;
     drop(third);
-    // A stop does not wait for readers.
+    // Stopping must not wait for the download that is still stalled.
     cluster.stop().await;
 }

@@ -1,4 +1,4 @@
-//! A client that cannot reach the leader by its host name.
+//! Tests that a redirected client reaches the leader even if its host name has no or a stale DNS record.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,29 +37,29 @@ impl Network for BrokenDns {
     }
 }
 
-fn by_name(listed: &MemberConfig) -> MemberConfig {
+fn with_host_names(member: &MemberConfig) -> MemberConfig {
     let named = |address: &str| address.replace("127.0.0.1", "localhost");
     MemberConfig {
-        name: listed.name.clone(),
-        client_address: named(&listed.client_address),
-        peer_address: named(&listed.peer_address),
-        liveness_address: named(&listed.liveness_address),
+        name: member.name.clone(),
+        client_address: named(&member.client_address),
+        peer_address: named(&member.peer_address),
+        liveness_address: named(&member.liveness_address),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_follows_a_redirect_to_a_stale_name() {
+async fn a_redirect_works_although_the_leaders_host_name_does_not() {
     let network = Arc::new(ReservedPorts::default());
-    let mut listed = Vec::new();
+    let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        listed.push(network.member(name).await);
+        members.push(network.member(name).await);
     }
     let mut replicas = Vec::new();
-    for member in &listed {
+    for member in &members {
         let store = MemoryStore::open(&MemoryDisk::default(), MemoryLatency::default()).unwrap();
         let builder = Coordinator::builder()
             .name(member.name.as_str())
-            .replicas(listed.iter().map(by_name))
+            .replicas(members.iter().map(with_host_names))
             .store(Arc::new(store))
             .bind("127.0.0.1")
             .network(Arc::clone(&network) as Arc<dyn Network>);
@@ -68,8 +68,8 @@ async fn a_client_follows_a_redirect_to_a_stale_name() {
     for replica in &replicas {
         timeout(LONG_TIMEOUT, replica.ready()).await.unwrap().unwrap();
     }
-    let follows = |replica: &Coordinator| !replica.replica().leadership().borrow().is_me;
-    let follower = &listed[replicas.iter().position(follows).unwrap()];
+    let is_follower = |replica: &Coordinator| !replica.replica().leadership().borrow().is_me;
+    let follower = &members[replicas.iter().position(is_follower).unwrap()];
     for dns in [BrokenDns::NotFound, BrokenDns::PointToDeadHosts] {
         let client = Client::builder([follower.client_address.clone()]).network(Arc::new(dns));
         let client = client.deadline(LONG_TIMEOUT).connect().unwrap();

@@ -1,4 +1,4 @@
-//! Timestamps and ids, as clients receive them.
+//! Tests the allocation of timestamps and ids through the API.
 
 use std::collections::BTreeSet;
 
@@ -98,6 +98,7 @@ async fn timestamps_increase_for_all_clients_across_planned_leader_changes() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let clients: Vec<Client> = (0..3).map(|_| cluster.client()).collect();
+    // 80 tasks request one timestamp at a time, and 10 tasks request 10,000.
     let load = TimestampLoad::start(&clients, (0..90).map(|task| if task < 80 { 1 } else { 10_000 }));
     for round in 0..4 {
         load.progress(5_000, LONG_TIMEOUT).await.unwrap();

@@ -1,5 +1,4 @@
-//! A cluster with TLS forms, serves, replaces a crashed leader, and rejects peers and clients that it does
-//! not trust.
+//! Tests a cluster with TLS: serving, failover, certificate reloads, and untrusted peers and clients.
 
 use std::io;
 use std::sync::Arc;
@@ -31,12 +30,13 @@ impl TestCa {
         }
     }
 
+    /// Issues a certificate with the common name `name`, and returns the paths of its files.
     pub(crate) fn paths(&self, name: &str) -> Paths {
-        let wanted = CertificateOptions {
+        let options = CertificateOptions {
             name,
             ..CertificateOptions::LOOPBACK
         };
-        self.authority.write(&self.directory.path().join(name), &wanted)
+        self.authority.write(&self.directory.path().join(name), &options)
     }
 
     pub(crate) fn replica(&self, client_ca: Option<&Paths>) -> TlsFiles {
@@ -69,7 +69,6 @@ fn client(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -> Client 
     .unwrap()
 }
 
-/// A client of etcd's API at the first replica, which trusts the CA of these files.
 fn etcd_client(cluster: &Cluster, files: &quorate_client::TlsFiles) -> KvClient<Channel> {
     let endpoint =
         quorate_host::channel_endpoint(&cluster.members[0].client_address, Duration::from_secs(10)).unwrap();
@@ -170,7 +169,7 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
     let cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
     let leader = cluster.leader().await;
     let term = cluster.at(leader).replica().status().leadership.term;
-    let trusting = |own: Option<&Paths>| {
+    let tls_network = |own: Option<&Paths>| {
         let files = quorate_tls::ClientFiles {
             ca: authority.paths("ca").ca,
             identity: own.map(|own| (own.cert.clone(), own.key.clone())),
@@ -182,8 +181,8 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
     let foreign_cert = other.paths("replica");
     let untrusted: [(&str, Arc<dyn Network>); 3] = [
         ("without TLS", Arc::new(Tcp)),
-        ("without a certificate", trusting(None)),
-        ("certificate from another CA", trusting(Some(&foreign_cert))),
+        ("without a certificate", tls_network(None)),
+        ("certificate from another CA", tls_network(Some(&foreign_cert))),
     ];
     let hello = [&b"QUORLIVE"[..], &[0; 56]].concat();
     let preface = [
@@ -191,15 +190,15 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
         &[0, 0, 0, 4, 0, 0, 0, 0, 0],
     ]
     .concat();
-    let listed = &cluster.members[leader];
+    let member = &cluster.members[leader];
     for (case, network) in &untrusted {
         for _ in 0..20 {
             assert!(
-                is_disconnected(&**network, &listed.liveness_address, &hello).await,
+                is_disconnected(&**network, &member.liveness_address, &hello).await,
                 "{case}: liveness"
             );
             assert!(
-                is_disconnected(&**network, &listed.peer_address, &preface).await,
+                is_disconnected(&**network, &member.peer_address, &preface).await,
                 "{case}: peers"
             );
         }
@@ -232,7 +231,7 @@ async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() 
     let client = client(&cluster, Some(authority.client(None)));
     client.root().create_database(database("before")).await.unwrap();
 
-    // Move the leader to its own runtime, and then kill that.
+    // Move the leader to its own runtime, and then shut that runtime down to simulate a crash.
     let leader = cluster.leader().await;
     let runtime = killable_runtime();
     cluster.stop_one(leader).await;
@@ -279,11 +278,11 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
     let mut etcd_before = etcd_client(&cluster, &authority.client(None));
     let put = etcd::put("k", "v");
     rpc(etcd_before.put(put)).await;
-    let wanted = CertificateOptions {
+    let options = CertificateOptions {
         name: "replica",
         ..CertificateOptions::LOOPBACK
     };
-    let _ = next.authority.write(files.cert.parent().unwrap(), &wanted);
+    let _ = next.authority.write(files.cert.parent().unwrap(), &options);
     let after = client(&cluster, Some(next.client(None)));
     after.root().create_database(database("after")).await.unwrap();
     let line = connection_error(&cluster, Some(authority.client(None))).await;
@@ -312,7 +311,7 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
 async fn unusable_tls_files_fail_the_start_before_anything_is_opened() {
     let authority = TestCa::new("cluster");
     let network = ReservedPorts::default();
-    let listed = network.member("solo").await;
+    let member = network.member("solo").await;
     let data = authority.directory.path().join("data");
     let builder = || {
         let files = TlsFiles {
@@ -321,7 +320,7 @@ async fn unusable_tls_files_fail_the_start_before_anything_is_opened() {
         };
         Coordinator::builder()
             .name("solo")
-            .replicas([listed.clone()])
+            .replicas([member.clone()])
             .data_dir(&data)
             .tls(files)
     };

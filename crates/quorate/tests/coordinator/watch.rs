@@ -1,4 +1,4 @@
-//! Watches, through the client and through raw streams.
+//! Tests catalog watches. `with_state` first sends all existing objects; `synced` marks having caught up.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn name_of(resource: &v1::Resource) -> String {
 }
 
 /// Reads until `Synced`, and returns the names and the revision.
-async fn synced(watch: &mut Watch) -> (Vec<String>, u64) {
+async fn read_until_synced(watch: &mut Watch) -> (Vec<String>, u64) {
     let mut names = Vec::new();
     loop {
         match with_timeout(watch.next()).await.unwrap().unwrap() {
@@ -65,11 +65,13 @@ async fn a_watch_delivers_the_state_and_then_each_change_once_across_a_leader_ch
     let root = client.root();
     root.create_database(database("d0")).await.unwrap();
     let mut watch = client.watch(with_state(&[v1::ResourceKind::Database]), OnCompaction::End);
-    let (names, revision) = synced(&mut watch).await;
-    let mut have: Vec<String> = names;
-    have.sort();
+    let (mut received, revision) = read_until_synced(&mut watch).await;
+    received.sort();
     // A lagging replica may start without d0, which then arrives as a change.
-    assert!(have == ["d0", "default"] || have == ["default"], "{have:?}");
+    assert!(
+        received == ["d0", "default"] || received == ["default"],
+        "{received:?}"
+    );
     let mut last = revision;
     for number in 1..20 {
         root.create_collection(collection(&format!("c{number}")))
@@ -82,7 +84,7 @@ async fn a_watch_delivers_the_state_and_then_each_change_once_across_a_leader_ch
             cluster.transfer().await;
         }
     }
-    while have.len() < 21 {
+    while received.len() < 21 {
         for event in next_events(&mut watch).await {
             assert!(
                 event.revision > last,
@@ -90,14 +92,14 @@ async fn a_watch_delivers_the_state_and_then_each_change_once_across_a_leader_ch
             );
             last = event.revision;
             assert_eq!((event.kind(), event.before), (v1::ResourceKind::Database, None));
-            have.push(name_of(&event.after.unwrap()));
+            received.push(name_of(&event.after.unwrap()));
         }
     }
     let mut want: Vec<String> = (0..20).map(|number| format!("d{number}")).collect();
     want.push("default".to_owned());
-    have.sort();
+    received.sort();
     want.sort();
-    assert_eq!(have, want);
+    assert_eq!(received, want);
     client.close().await;
     cluster.stop().await;
 }
@@ -144,7 +146,7 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
     );
     drop(stream);
 
-    // From the middle, every replica delivers all later changes.
+    // Starting at the second of those revisions, every replica delivers it and all later changes.
     for number in 0..3 {
         let mut stream = watch_at(&cluster, number, from_revision(revisions[1])).await;
         let mut again = Vec::new();
@@ -296,7 +298,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     assert!(oldest > 1 && oldest <= latest.revision, "{oldest}");
     assert!(
         with_timeout(stream.message()).await.unwrap().is_none(),
-        "that was the last message"
+        "the cancellation is the last message"
     );
 
     // From the oldest retained revision on, all changes are available, and no revision is split across
@@ -335,7 +337,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
             last = event.revision;
         }
         if last == latest.revision {
-            // Buffers were large enough to hold it all.
+            // The buffers held all events, so this watch was never cancelled. Use a stand-in value.
             break v1::WatchCancelled {
                 compacted_below: oldest,
                 why: String::new(),
@@ -350,14 +352,14 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
         with_timeout(watch.next()).await.unwrap().unwrap(),
         WatchItem::Reset
     ));
-    let (names, _) = synced(&mut watch).await;
+    let (names, _) = read_until_synced(&mut watch).await;
     assert_eq!(names, ["default"]);
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_state_comes_in_bounded_messages_and_is_whole() {
+async fn a_large_state_arrives_completely_in_messages_of_bounded_size() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     client

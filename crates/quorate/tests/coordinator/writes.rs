@@ -1,4 +1,4 @@
-//! Streams of writes.
+//! Tests the `Writes` service, which carries many writes on one stream and matches responses by `tag`.
 
 use quorate_api::v1::write_request::Write;
 use quorate_api::v1::write_response::Answer;
@@ -11,7 +11,6 @@ use crate::cluster::{
     Cluster, collection, malformed_field, receive, request_stream, rpc, trailer, with_timeout,
 };
 
-/// Large enough for all writes of a test.
 const QUEUE_CAPACITY: usize = 4_096;
 
 async fn open_stream(
@@ -97,7 +96,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
     let unregistered = v1::RequestId {
         client_id: vec![1; 16],
         sequence: 1,
-        floor: 1,
+        floor: 1, // The lowest sequence number whose result the client still awaits.
     };
     let unregistered = v1::AllocIdRequest {
         request: Some(unregistered),
@@ -140,6 +139,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
             other => panic!("{other:?}"),
         })
         .collect();
+    // For each write: its result, or the invalid field, or the reason for its rejection.
     let want = [
         "ids",
         "write",

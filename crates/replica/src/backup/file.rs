@@ -16,8 +16,8 @@ use super::error::BackupError;
 
 /// The release name in a backup is truncated to this many characters.
 const RELEASE_MAX: usize = 64;
-/// The highest index and term that are accepted. No cluster reaches them in a thousand years, and both must
-/// be able to grow.
+/// The highest index and term that are accepted. No real cluster gets this far, and the limit leaves a
+/// restored cluster room to increment both without overflow.
 const COUNTER_MAX: u64 = u64::MAX / 2;
 
 /// A summary of a backup's contents.
@@ -47,12 +47,12 @@ pub struct BackupContents {
     pub counts: Counts,
     /// The size of the file, without the checksum that etcd's tools append.
     pub bytes: u64,
-    /// The CRC-32 of these bytes.
+    /// The CRC-32 of the file, without that checksum.
     pub crc: u32,
 }
 
 /// Reads and verifies a whole backup. Blocks the calling thread, and needs as much memory as the state. Fails
-/// with [`BackupError`] if the file cannot be restored. The error's causes fit on one line.
+/// with [`BackupError`] if the file cannot be restored.
 pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
     read(path).map(|(contents, _)| contents)
 }
@@ -108,7 +108,6 @@ pub(super) fn read(path: &Path) -> Result<(BackupContents, Image), BackupError> 
     Ok((contents, image))
 }
 
-/// Reads the backup header, and returns it with the rest of the file.
 fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
     let no_backup = |what| BackupError::NoBackup {
         path: path.to_owned(),

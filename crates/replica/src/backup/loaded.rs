@@ -1,4 +1,4 @@
-//! A state in memory that is about to be restored.
+//! Holds a backup or an etcd import in memory, as an [`Image`] (a read-only state), until it is restored.
 
 use std::path::Path;
 
@@ -48,8 +48,8 @@ impl LoadedBackup {
         Self { contents, image }
     }
 
-    /// Adds `amount` to the revisions and compacts the history there, so that watchers of the old cluster get
-    /// an error instead of missing writes. Different amounts give different cluster ids.
+    /// Adds `amount` to the revisions and compacts up to the new revision, so that the old cluster's watchers
+    /// get an error instead of missing writes. Different amounts give different cluster ids.
     ///
     /// Returns `None` if a revision would become too large.
     #[must_use]

@@ -1,4 +1,4 @@
-//! Derives the ids of a restored cluster from the backup, the member list and the token.
+//! Derives the ids of a restored cluster from the backup, the member list and a user-chosen cluster token.
 //!
 //! The replicas are restored separately, so nothing here is random. The same inputs, with the members in any
 //! order, give the same cluster id, node ids and incarnations (the ids of data directories). Different inputs
@@ -12,21 +12,20 @@ use xxhash_rust::xxh3::Xxh3;
 use super::file::BackupContents;
 use crate::base::config::MemberConfig;
 
-/// The id and members of the cluster that a restore creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) cluster: ClusterId,
     pub(super) members: BTreeMap<NodeId, Member>,
 }
 
-/// Plans a cluster of the `listed` replicas, which must be sorted by name.
-pub(super) fn plan(backup: &BackupContents, listed: &[MemberConfig], token: &str) -> Plan {
+/// Plans a cluster of `replicas`, which must be sorted by name.
+pub(super) fn plan(backup: &BackupContents, replicas: &[MemberConfig], token: &str) -> Plan {
     let mut hash = Hash::new("a restored cluster");
     hash.field(&backup.cluster.to_bytes())
         .field(&backup.digest.to_be_bytes())
         .field(&backup.crc.to_be_bytes())
         .field(token.as_bytes());
-    for config in listed {
+    for config in replicas {
         hash.field(config.name.as_str().as_bytes())
             .field(config.peer_address.as_bytes())
             .field(config.liveness_address.as_bytes())
@@ -48,11 +47,11 @@ pub(super) fn plan(backup: &BackupContents, listed: &[MemberConfig], token: &str
     };
     Plan {
         cluster,
-        members: (1..).zip(listed).map(member).collect(),
+        members: (1..).zip(replicas).map(member).collect(),
     }
 }
 
-/// Hashes each field after its length, so that different lists of fields give different input.
+/// Prefixes each field with its length, so that different lists of fields give different input.
 struct Hash(Xxh3);
 
 impl Hash {
@@ -100,7 +99,7 @@ mod tests {
         }
     }
 
-    fn listed(names: &[&str]) -> Vec<MemberConfig> {
+    fn replicas(names: &[&str]) -> Vec<MemberConfig> {
         let config = |name: &&str| MemberConfig {
             name: MemberName::new(*name).expect("a good name"),
             peer_address: format!("{name}:1"),
@@ -111,9 +110,9 @@ mod tests {
     }
 
     #[test]
-    fn the_ids_are_pinned() {
+    fn derived_ids_do_not_change_between_releases() {
         // Replicas of one cluster may be restored by different releases.
-        let plan = plan(&backup(), &listed(&["a", "b", "c"]), "");
+        let plan = plan(&backup(), &replicas(&["a", "b", "c"]), "");
         let incarnations: BTreeSet<_> = plan.members.values().map(|member| member.incarnation).collect();
         assert_eq!(incarnations.len(), 3, "all incarnations differ");
         assert_eq!(plan.cluster.to_string(), "2f9449c094f52b536c45849e7535a7eb");
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn any_different_input_gives_another_cluster() {
-        let three = || listed(&["a", "b", "c"]);
+        let three = || replicas(&["a", "b", "c"]);
         let mut moved = three();
         moved[1].client_address = "x:3".to_owned();
         let changed = |change: fn(&mut BackupContents)| {
@@ -138,8 +137,8 @@ mod tests {
             ("the base case", backup(), three(), ""),
             ("a token", backup(), three(), "t"),
             ("another address", backup(), moved, ""),
-            ("another name", backup(), listed(&["a", "b", "d"]), ""),
-            ("fewer members", backup(), listed(&["a"]), ""),
+            ("another name", backup(), replicas(&["a", "b", "d"]), ""),
+            ("fewer members", backup(), replicas(&["a"]), ""),
             (
                 "another cluster",
                 changed(|b| b.cluster = ClusterId(2)),
@@ -151,7 +150,7 @@ mod tests {
         ];
         let clusters: BTreeSet<_> = cases
             .iter()
-            .map(|(_, backup, listed, token)| plan(backup, listed, token).cluster)
+            .map(|(_, backup, replicas, token)| plan(backup, replicas, token).cluster)
             .collect();
         assert_eq!(clusters.len(), cases.len());
     }

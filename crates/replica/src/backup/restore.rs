@@ -46,7 +46,7 @@ pub async fn restore(
     listed: &[MemberConfig],
     token: &str,
 ) -> Result<Restored, BackupError> {
-    checked(name, listed)?;
+    sorted_members(name, listed)?;
     let backup = LoadedBackup::read(path)?;
     backup.restore(data_dir, name, listed, token).await
 }
@@ -60,7 +60,7 @@ impl LoadedBackup {
         listed: &[MemberConfig],
         token: &str,
     ) -> Result<Restored, BackupError> {
-        let plan = plan(self.contents(), &checked(name, listed)?, token);
+        let plan = plan(self.contents(), &sorted_members(name, listed)?, token);
         let member = plan.members.values().find(|member| member.name == *name);
         let member = member.expect("a checked list names the replica itself");
         let identity = Identity {
@@ -84,7 +84,7 @@ impl LoadedBackup {
 }
 
 /// Validates and sorts the list, as a starting replica does.
-fn checked(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<MemberConfig>, BackupError> {
+fn sorted_members(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<MemberConfig>, BackupError> {
     let config = ReplicaConfig::new(name.clone(), listed.to_vec());
     Ok(config.checked()?.listed)
 }
@@ -103,7 +103,7 @@ async fn populate(store: &DiskStore, image: &Image, last: Position, plan: &Plan)
         writer.write(batch).await?;
     }
     writer.finish(None).await?;
-    // The vote of a follower that voted for the last entry's leader, and has not heard that it won.
+    // Store an uncommitted vote for the last entry's leader: it sets the term, but establishes no leader.
     let vote = Vote {
         term: last.term,
         node: last.leader,
@@ -114,6 +114,7 @@ async fn populate(store: &DiskStore, image: &Image, last: Position, plan: &Plan)
     Ok(())
 }
 
+/// Starts a store write that takes a completion callback, and waits until the write is durable.
 pub(crate) async fn durable(write: impl FnOnce(quorate_store::Done)) -> Result<(), StoreError> {
     let (sender, receiver) = oneshot::channel();
     // The send fails only if the caller was cancelled.

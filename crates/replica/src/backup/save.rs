@@ -13,7 +13,7 @@ use quorate_types::{ClusterId, Index, Position};
 
 use crate::base::unavailable::Unavailable;
 
-/// Bytes of a chunk; the last one may be shorter.
+/// The size of every chunk but the last.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A backup in progress: an iterator over the chunks of the backup file. Each chunk is encoded on demand, so
@@ -21,23 +21,23 @@ pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 pub struct Backup {
     /// The cluster that the backup is taken from.
     pub cluster: ClusterId,
-    /// The state that the backup contains.
+    /// A read-only view of the state that the backup contains.
     pub image: Image,
     header_record: Bytes,
     meta: SnapshotMeta,
     records: Box<dyn Iterator<Item = Bytes> + Send>,
     /// `None` after the end of the file was encoded.
     encoder: Option<SnapshotEncoder>,
-    /// Bytes that are encoded but not yet returned.
+    /// Encoded bytes that the iterator has not returned yet.
     encoded: Vec<u8>,
 }
 
-async fn position(store: &dyn Store, index: Index) -> Result<Option<Position>, Unavailable> {
+async fn find_position(store: &dyn Store, index: Index) -> Result<Option<Position>, Unavailable> {
     let entries = store.read(index.0, index.0 + 1, 1).await;
     let entries = entries.map_err(|_| Unavailable::Stopped)?;
-    let first = entries.first().map(|entry| entry.position);
-    let covered = store.snapshot().and_then(|snapshot| snapshot.id.last);
-    let known = [first, covered, store.log_state().purged];
+    let in_log = entries.first().map(|entry| entry.position);
+    let snapshot_end = store.snapshot().and_then(|snapshot| snapshot.id.last);
+    let known = [in_log, snapshot_end, store.log_state().purged];
     Ok(known
         .into_iter()
         .flatten()
@@ -46,11 +46,11 @@ async fn position(store: &dyn Store, index: Index) -> Result<Option<Position>, U
 
 /// The file's metadata, with the membership as of `last` if this replica still has it.
 fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
-    let memberships = store.facts().memberships;
-    let in_force = memberships
+    let memberships = store.facts().memberships; // `facts` is the store's metadata.
+    let effective = memberships
         .into_iter()
         .rfind(|record| record.position.index <= last.index);
-    let (membership_position, membership) = match (in_force, store.snapshot()) {
+    let (membership_position, membership) = match (effective, store.snapshot()) {
         (Some(record), _) => (Some(record.position), record.membership),
         (None, Some(snapshot)) => (snapshot.meta.membership_position, snapshot.meta.membership),
         (None, None) => (None, Bytes::new()),
@@ -72,7 +72,7 @@ impl Backup {
         store: &dyn Store,
     ) -> Result<Option<Self>, Unavailable> {
         let index = image.position().ok_or(Unavailable::Stopped)?;
-        let last = position(store, index).await?;
+        let last = find_position(store, index).await?;
         Ok(last.map(|last| Self::new(cluster, release, meta(store, last), image)))
     }
 
@@ -122,7 +122,7 @@ impl Iterator for Backup {
                         .expect("a stored row is far below the size limit of a snapshot record");
                     self.encoder = Some(encoder);
                 }
-                // No digest here, because the last record holds the state's full digest.
+                // Pass no digest to the encoder: the last record already holds the state's full digest.
                 None => _ = encoder.finish(None, &mut self.encoded),
             }
         }

@@ -36,7 +36,7 @@ fn image(last: u64) -> Image {
     machine.image()
 }
 
-fn header(last: Option<Position>) -> SnapshotMeta {
+fn meta_at(last: Option<Position>) -> SnapshotMeta {
     SnapshotMeta {
         last,
         ..SnapshotMeta::default()
@@ -44,7 +44,7 @@ fn header(last: Option<Position>) -> SnapshotMeta {
 }
 
 fn backup() -> Vec<u8> {
-    let backup = Backup::new(ClusterId(7), "1.2.3", header(Some(at(9))), image(9));
+    let backup = Backup::new(ClusterId(7), "1.2.3", meta_at(Some(at(9))), image(9));
     backup.flatten().collect()
 }
 
@@ -58,8 +58,7 @@ fn file_of(meta: SnapshotMeta, records: impl IntoIterator<Item = Bytes>) -> Vec<
     out
 }
 
-/// The backup header record, which comes first in a backup.
-fn head(cluster_id: &[u8]) -> Bytes {
+fn id_record(cluster_id: &[u8]) -> Bytes {
     let header = BackupHeader {
         cluster_id: Bytes::copy_from_slice(cluster_id),
         release: String::new(),
@@ -118,7 +117,7 @@ fn every_flipped_bit_and_truncation_is_detected() {
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1 << (at % 8);
-        assert!(inspected(&flipped).is_err(), "a bit of byte {at}");
+        assert!(inspected(&flipped).is_err(), "flipped bit in byte {at}");
         let line = inspected(&bytes[..at]).unwrap_err();
         assert!(!line.contains('\n') && line.len() < 400, "{at} bytes: {line}");
     }
@@ -128,18 +127,22 @@ fn every_flipped_bit_and_truncation_is_detected() {
 #[test]
 fn an_invalid_backup_gives_a_one_line_error() {
     let records = || image(9).snapshot_records();
-    let good = || header(Some(at(9)));
+    let good = || meta_at(Some(at(9)));
     let mut newer = backup();
     newer[8..10].copy_from_slice(&2_u16.to_be_bytes());
     let crc = crc32fast::hash(&newer[..16]).to_be_bytes();
     newer[16..20].copy_from_slice(&crc);
-    let with_id = |id: &[u8]| std::iter::once(head(id)).chain(records());
+    let with_id = |id: &[u8]| std::iter::once(id_record(id)).chain(records());
     let mut garbage = good();
     garbage.membership = Bytes::from_static(b"nobody");
     let cases = [
-        ("empty", Vec::new(), "it is empty"),
-        ("foreign", vec![b'x'; 5_000], "it is not a Quorate snapshot"),
-        ("truncated", backup()[..200].to_vec(), "it ends too early"),
+        ("an empty file", Vec::new(), "it is empty"),
+        (
+            "a foreign file",
+            vec![b'x'; 5_000],
+            "it is not a Quorate snapshot",
+        ),
+        ("a truncated file", backup()[..200].to_vec(), "it ends too early"),
         (
             "a newer format",
             newer,
@@ -162,38 +165,38 @@ fn an_invalid_backup_gives_a_one_line_error() {
         ),
         (
             "a record of a later release",
-            file_of(good(), [head(&[7; 16]), Bytes::from_static(b"\x02later")]),
+            file_of(good(), [id_record(&[7; 16]), Bytes::from_static(b"\x02later")]),
             "format 2",
         ),
         (
             "nothing after the header",
-            file_of(good(), [head(&[7; 16])]),
+            file_of(good(), [id_record(&[7; 16])]),
             "without a trailer",
         ),
         (
             "two headers",
-            file_of(good(), [head(&[7; 16]), head(&[7; 16])]),
+            file_of(good(), [id_record(&[7; 16]), id_record(&[7; 16])]),
             "does not belong there",
         ),
         (
-            "no cluster",
+            "an invalid cluster id",
             file_of(good(), with_id(b"7")),
             "it has no cluster id",
         ),
         (
             "another log position",
-            file_of(header(Some(at(8))), with_id(&[7; 16])),
+            file_of(meta_at(Some(at(8))), with_id(&[7; 16])),
             "differs from the one in its header",
         ),
         (
             "no log position",
-            file_of(header(None), with_id(&[7; 16])),
+            file_of(meta_at(None), with_id(&[7; 16])),
             "does not record the log position",
         ),
         (
             "an implausible term",
             file_of(
-                header(Some(Position {
+                meta_at(Some(Position {
                     term: Term(u64::MAX),
                     ..at(9)
                 })),
@@ -233,7 +236,7 @@ fn a_large_state_comes_in_bounded_chunks() {
     }
     let image = machine.image();
     assert!(image.counts().row_bytes > 2_000_000);
-    let backup = Backup::new(ClusterId(7), "", header(Some(at(9))), image.clone());
+    let backup = Backup::new(ClusterId(7), "", meta_at(Some(at(9))), image.clone());
     let chunks: Vec<Bytes> = backup.collect();
     let (last, full) = chunks.split_last().unwrap();
     assert!(full.len() > 8 && full.iter().all(|chunk| chunk.len() == CHUNK_BYTES));
@@ -248,15 +251,15 @@ fn a_large_state_comes_in_bounded_chunks() {
 #[tokio::test]
 async fn a_sealed_backup_is_the_backup_followed_by_a_checksum() {
     let plain = backup();
-    let taken = || Backup::new(ClusterId(7), "1.2.3", header(Some(at(9))), image(9));
-    let mut half_way = taken();
-    half_way.next().unwrap();
-    for from in [taken(), half_way] {
+    let new_backup = || Backup::new(ClusterId(7), "1.2.3", meta_at(Some(at(9))), image(9));
+    let mut partly_read = new_backup();
+    partly_read.next().unwrap();
+    for from in [new_backup(), partly_read] {
         let sealed = from.sealed().await;
         let bytes = sealed.bytes();
         let chunks: Vec<Bytes> = sealed.collect();
         let whole = chunks.concat();
-        assert_eq!((whole.len() as u64, whole.len() % 512), (bytes, 32));
+        assert_eq!((whole.len() as u64, whole.len() % 512), (bytes, 32)); // Padding, then a SHA-256.
         assert_eq!(whole[..plain.len()], plain);
         assert_eq!(chunks.len(), 2, "the checksum is a separate chunk");
         assert_eq!(inspected(&whole).unwrap(), inspected(&plain).unwrap());
@@ -266,7 +269,7 @@ async fn a_sealed_backup_is_the_backup_followed_by_a_checksum() {
     }
     let fixture = Fixture::new();
     let restored = fixture.restore("plain", "a", "").await.unwrap();
-    let sealed: Vec<Bytes> = taken().sealed().await.collect();
+    let sealed: Vec<Bytes> = new_backup().sealed().await.collect();
     fs::write(&fixture.file, sealed.concat()).unwrap();
     let again = fixture.restore("sealed", "a", "").await.unwrap();
     assert_eq!(again, restored, "both files restore the same cluster");
@@ -352,8 +355,8 @@ async fn a_failed_restore_leaves_nothing_behind() {
     for (case, subdirectory, name, want) in [
         ("a directory with data", "taken", "a", "is not empty"),
         ("a file", "file", "a", "is not a directory"),
-        ("below a file", "file/below", "a", "is not a directory"),
-        ("another name", "new", "x", "is not in the list"),
+        ("a path below a file", "file/below", "a", "is not a directory"),
+        ("an unlisted name", "new", "x", "is not in the list"),
     ] {
         let line = chain(&fixture.restore(subdirectory, name, "").await.unwrap_err());
         assert!(line.contains(want), "{case}: {line}");

@@ -21,13 +21,12 @@ pub struct ReplicaConfig {
     /// Never form a cluster, only join one. The list may then have any length.
     pub joins: bool,
     /// Follow etcd's rules for members: join only after being added, publish a changed name or client
-    /// address, and allow two or four initial members. A replica that `joins` may then list only itself, to
-    /// restart.
+    /// address, and allow two or four initial members. With `joins`, it may list only itself to restart.
     pub etcd_membership: bool,
     /// The domain of the headless Service, if the replicas are the pods of a StatefulSet: `NAME-N` is at
     /// `NAME-N.DOMAIN`.
     pub peers_dns: Option<String>,
-    /// Timeouts.
+    /// The preset of heartbeat and election timeouts.
     pub profile: Profile,
     /// How often snapshots are taken.
     pub snapshot: SnapshotEvery,
@@ -46,7 +45,7 @@ pub struct ReplicaConfig {
 
 /// How often to take snapshots, and how much of the log to keep for lagging followers.
 ///
-/// Large entries are snapshotted and purged sooner: the log is also purged after every 64 MiB.
+/// Whatever the number of entries, the log is also purged after every 64 MiB.
 ///
 /// Keep `keep` small: a new leader bisects all retained entries to find what each follower lacks (openraft
 /// issue 2073).
@@ -151,7 +150,7 @@ pub enum ConfigError {
 }
 
 impl ReplicaConfig {
-    /// A founding member with no session grace, compaction or quota.
+    /// The configuration of an initial member, with no session grace period, auto-compaction or quota.
     pub fn new(name: MemberName, listed: Vec<MemberConfig>) -> Self {
         Self {
             name,
@@ -179,12 +178,12 @@ impl ReplicaConfig {
         self.check(true)
     }
 
-    fn check(mut self, can_ask_peers: bool) -> Result<Self, ConfigError> {
+    fn check(mut self, is_starting: bool) -> Result<Self, ConfigError> {
         if self.joins && self.listed.len() < 2 && !self.etcd_membership {
             return Err(ConfigError::NobodyToJoin);
         }
-        let is_even = self.etcd_membership && [2, 4].contains(&self.listed.len());
-        if !self.joins && !is_even && !GROUP_SIZES.contains(&self.listed.len()) {
+        let is_allowed_even = self.etcd_membership && [2, 4].contains(&self.listed.len());
+        if !self.joins && !is_allowed_even && !GROUP_SIZES.contains(&self.listed.len()) {
             return Err(ConfigError::GroupSize(self.listed.len()));
         }
         self.listed.sort_unstable();
@@ -198,7 +197,7 @@ impl ReplicaConfig {
         for listed in &self.listed {
             let mut addresses = vec![&listed.peer_address, &listed.liveness_address];
             addresses.dedup();
-            if !(can_ask_peers && listed.client_address.is_empty() && listed.name != self.name) {
+            if !(is_starting && listed.client_address.is_empty() && listed.name != self.name) {
                 addresses.push(&listed.client_address);
             }
             for address in addresses {
@@ -250,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_starting_replica_may_omit_client_addresses_and_not_its_own() {
+    fn only_a_starting_replica_may_omit_the_client_addresses_of_its_peers() {
         let mut three = config("a", &["a", "b", "c"]);
         three.listed[1].liveness_address = "b:2380".to_owned();
         assert!(three.clone().checked().is_ok());

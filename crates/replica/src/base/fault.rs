@@ -71,7 +71,6 @@ impl Faults {
         Self(watch::Sender::new(None))
     }
 
-    /// Records `fault`, unless an earlier one was raised.
     pub(crate) fn raise(&self, fault: Fault) {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();

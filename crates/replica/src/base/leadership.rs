@@ -129,7 +129,7 @@ impl Role {
 pub enum Step {
     /// This replica has itself detected that the leader failed.
     Detected,
-    /// A majority of voters has reported the same evidence.
+    /// A majority of voters has reported the leader's failure.
     Witnessed,
     /// This replica has started an election.
     Candidate,
@@ -140,7 +140,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The name in status output and in the bench's records.
+    /// The name in status output and in benchmark results.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -62,7 +62,7 @@ impl PlanningMetrics {
     }
 }
 
-/// Counts leases whose holder's connection broke, by outcome.
+/// Counts orphaned leases (those whose holder's connection broke), by outcome.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OrphanCounters {
     revoked: Counter,
@@ -102,7 +102,7 @@ struct OutcomeLabel {
     outcome: &'static str,
 }
 
-/// The results of proposals, as [`Metrics::proposed`] names them.
+/// The values of the `result` label that [`Metrics::proposed`] uses.
 const RESULTS: [&str; 6] = [
     "accepted",
     "refused",
@@ -127,7 +127,7 @@ impl Metrics {
             ChangeReason::Timeout,
             ChangeReason::Transfer,
         ] {
-            // A series that exists from the start can be alerted on.
+            // Create each series at 0, so that alerts see its first increment.
             let _ = leader_changes.get_or_create(&ReasonLabel {
                 reason: reason.name(),
             });
@@ -241,7 +241,6 @@ impl Metrics {
     pub(crate) fn text(&self, gauges: &[Gauge]) -> String {
         let mut text = String::new();
         for gauge in gauges {
-            // Writing to a string cannot fail.
             let _ = gauge.write(&mut text);
         }
         let _ = encode(&mut text, &self.registry);

@@ -56,8 +56,8 @@ impl Profile {
 }
 
 impl Timing {
-    /// The shortest silence after which a follower suspects the leader. Busy hosts pause a process for tens
-    /// of milliseconds whatever the network, so only a shorter election timeout lowers it below 100 ms.
+    /// The shortest silence after which a follower suspects the leader. It is two heartbeats, but at least
+    /// 100 ms, because busy hosts pause processes for tens of milliseconds. `election_min` caps it.
     pub(crate) fn suspicion_min(&self) -> Duration {
         (self.heartbeat * 2)
             .max(Duration::from_millis(100))
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_stretch_only_for_a_long_round_trip() {
+    fn timeouts_are_scaled_up_only_for_a_long_round_trip() {
         let ms = Duration::from_millis;
         let cases = [
             ("a short round trip", Profile::Zone, ms(1), 1),
@@ -157,7 +157,7 @@ mod tests {
             let timing = profile.timing();
             assert!(
                 timing.heartbeat * 3 <= timing.election_min,
-                "{profile}: three heartbeats before a timeout"
+                "{profile}: a timeout must span three heartbeats"
             );
             assert!(timing.election_min < timing.election_max, "{profile}");
         }

@@ -6,7 +6,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a stopping replica waits for its tasks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tasks that stop together. Each must return soon after [`Self::stop_token`] is cancelled.

@@ -1,6 +1,6 @@
 //! Rejects calls from replicas that run on a copy of a data directory ([`super::membership::copy_check`]). A
-//! member's *stored index* is the last committed entry that it is known to have synced; a *boot* is a
-//! process.
+//! member's *stored index* is the last committed entry that it is known to have synced. A *boot* is the id
+//! of one process run.
 
 use quorate_types::{Index, NodeId};
 use tonic::Status;
@@ -22,8 +22,8 @@ impl Consensus {
         nodes.map(record).collect()
     }
 
-    /// Rejects a call from a second process of a member. Stops this replica if its log ends before the stored
-    /// index that the caller knows.
+    /// Rejects a call from a second process of a member. Also stops this replica if its log ends before
+    /// `own_stored_index`, the stored index that the caller has recorded for this replica.
     pub(crate) fn reject_copies(&self, caller: Caller, own_stored_index: Index) -> Result<(), Status> {
         if let Some(copied) = self.copy_check.rolled_back(own_stored_index) {
             self.faults.raise(copied.into());
@@ -38,8 +38,8 @@ impl Consensus {
         }
     }
 
-    /// Rejects a candidate that was rolled back. This voter may itself lack the entries that the candidate
-    /// has lost.
+    /// Rejects the vote request of a candidate whose log ends before its stored index, as after a restore of
+    /// an old copy. Raft's log comparison is not enough: this voter may also lack the lost entries.
     pub(crate) fn reject_rolled_back(
         &self,
         candidate: NodeId,

@@ -19,7 +19,6 @@ use crate::base::fault::{Fault, Faults};
 use crate::state::digests::{Digest, Digests};
 
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
-/// A peer that does not respond in time is not counted.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,13 +52,13 @@ pub(crate) async fn compare(
     faults: Faults,
     stop: CancellationToken,
 ) {
-    let mut compared = None;
+    let mut agreed_index = None;
     loop {
         tokio::select! {
             () = sleep(COMPARE_INTERVAL) => {}
             () = stop.cancelled() => return,
         }
-        let Some((index, ours)) = digests.latest().filter(|latest| compared != Some(latest.0)) else {
+        let Some((index, ours)) = digests.latest().filter(|latest| agreed_index != Some(latest.0)) else {
             continue;
         };
         let members = members.borrow().clone();
@@ -71,7 +70,7 @@ pub(crate) async fn compare(
         }
         match evaluate(ours, &others, members.len()) {
             // Once all peers have responded, this index need not be compared again.
-            Comparison::Agreed if others.len() + 1 == members.len() => compared = Some(index),
+            Comparison::Agreed if others.len() + 1 == members.len() => agreed_index = Some(index),
             Comparison::Agreed => {}
             Comparison::WeDiverged => faults.raise(Fault::Diverged { index }),
             Comparison::Inconclusive => tracing::error!(
@@ -109,16 +108,16 @@ mod tests {
                 3,
                 Comparison::Inconclusive,
             ),
-            ("both others agree against us", &[b, b], 3, Comparison::WeDiverged),
+            ("both peers outvote us", &[b, b], 3, Comparison::WeDiverged),
             ("all differ", &[b, c], 3, Comparison::Inconclusive),
             (
-                "two of five against us are no majority",
+                "two of five differ, which is no majority",
                 &[b, b, a, a],
                 5,
                 Comparison::Inconclusive,
             ),
             (
-                "three of five against us",
+                "three of five agree on another digest",
                 &[b, b, b, a],
                 5,
                 Comparison::WeDiverged,

@@ -216,7 +216,7 @@ fn appends(
                         observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
                         observed.record_append(leader_term, boot);
                         // A leader that was reported as silent is ignored during the election.
-                        if let Some(until) = observed.bound_until(leader_term) {
+                        if let Some(until) = observed.ignored_until(leader_term) {
                             tokio::time::sleep_until(until).await;
                         }
                     }

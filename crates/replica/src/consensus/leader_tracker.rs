@@ -193,7 +193,7 @@ impl LeadershipTask {
             old,
             new,
             self.observed.transfer_of(old),
-            self.observed.died(),
+            self.observed.last_crashed(),
         ))
     }
 }

@@ -1,4 +1,6 @@
 //! Invalid requests and their expected errors, for the gRPC services `Root` and `StaleRoot`.
+//! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
+//! `n` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
 
 use quorate_api::v1;
 
@@ -10,8 +12,7 @@ pub(super) fn cases() -> Vec<Case> {
     groups.into_iter().flatten().collect()
 }
 
-/// A page size above the limit.
-fn long_page() -> Option<v1::Page> {
+fn oversized_page() -> Option<v1::Page> {
     let (rows, token) = (1_001, n(""));
     Some(v1::Page { rows, token })
 }
@@ -21,11 +22,10 @@ fn long_token() -> Option<v1::Page> {
     Some(v1::Page { rows, token })
 }
 
-fn fields(fields: Vec<v1::Field>) -> Option<v1::Schema> {
-    let dynamic_fields = false;
+fn schema_of(fields: Vec<v1::Field>) -> Option<v1::Schema> {
     Some(v1::Schema {
         fields,
-        dynamic_fields,
+        dynamic_fields: false,
     })
 }
 
@@ -64,11 +64,11 @@ fn databases() -> Vec<Case> {
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "a long name" HasDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
 
-        "a long page" ListDatabasesRequest { page: long_page() }
+        "too large a page size" ListDatabasesRequest { page: oversized_page() }
             => InvalidArgument, "INVALID_PARAMETER", "page.rows must be from 0 to 1000";
         "an invalid page token" ListDatabasesRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;
-        "a long token" ListDatabasesRequest { page: long_token() }
+        "a long page token" ListDatabasesRequest { page: long_token() }
             => InvalidArgument, "page.token", "has 10000 bytes; at most 1024 are allowed";
     }
 }
@@ -77,9 +77,9 @@ fn collections() -> Vec<Case> {
     cases! {
         "a long name" CreateCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "no schema" CreateCollectionRequest { name: n("x") } => InvalidArgument, "schema", "is missing";
-        "no fields" CreateCollectionRequest { name: n("x"), schema: fields(vec![]) }
+        "no fields" CreateCollectionRequest { name: n("x"), schema: schema_of(vec![]) }
             => InvalidArgument, "INVALID_SCHEMA", "it has no fields";
-        "many fields" CreateCollectionRequest { name: n("x"), schema: fields(many(v1::Field::default())) }
+        "many fields" CreateCollectionRequest { name: n("x"), schema: schema_of(many(v1::Field::default())) }
             => InvalidArgument, "schema.fields", "has 10000 entries; at most 64 are allowed";
         "many shards" CreateCollectionRequest { name: n("x"), schema: Some(schema()), shards: 10_000 }
             => InvalidArgument, "INVALID_PARAMETER", "shards must be from 1 to 16";
@@ -114,7 +114,7 @@ fn collections() -> Vec<Case> {
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "a name that is taken" RenameCollectionRequest { name: n("papers"), new_name: n("books") }
             => AlreadyExists, "COLLECTION_EXISTS", "collection \"books\" already exists in database";
-        "its current name" RenameCollectionRequest { name: n("papers"), new_name: n("papers") }
+        "a rename to the same name" RenameCollectionRequest { name: n("papers"), new_name: n("papers") }
             => InvalidArgument, "INVALID_PARAMETER", "new_name is the same as the current name";
 
         "neither name nor id" DescribeCollectionRequest {}

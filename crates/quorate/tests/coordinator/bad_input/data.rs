@@ -1,4 +1,5 @@
 //! Invalid requests and their expected errors, for the gRPC service `Data`.
+//! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
 
 use quorate_api::v1;
 use quorate_api::v1::SegmentState;
@@ -13,7 +14,7 @@ pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
     let groups = [
         segments(fixture),
         flushes(fixture),
-        saves(fixture),
+        binlog_saves(fixture),
         checkpoints(fixture),
         reads(fixture),
     ];
@@ -34,23 +35,23 @@ fn segments(fixture: &Fixture) -> Vec<Case> {
 
         "no inputs" CompleteCompactionRequest { collection_id: books }
             => InvalidArgument, "INVALID_PARAMETER", "inputs is empty";
-        "many inputs" CompleteCompactionRequest { collection_id: books, inputs: many(input(1)) }
+        "too many inputs" CompleteCompactionRequest { collection_id: books, inputs: many(input(1)) }
             => InvalidArgument, "inputs", TOO_MANY;
-        "an input twice" CompleteCompactionRequest { collection_id: books, inputs: vec![input(1), input(1)] }
+        "repeated input" CompleteCompactionRequest { collection_id: books, inputs: vec![input(1), input(1)] }
             => InvalidArgument, "INVALID_PARAMETER", "are named twice";
         "an unknown collection" CompleteCompactionRequest { collection_id: UNKNOWN, inputs: vec![input(1)] }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown input" CompleteCompactionRequest { collection_id: books, inputs: vec![input(UNKNOWN)] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
-        "an input that still grows" CompleteCompactionRequest {
-            collection_id: books, inputs: vec![input(fixture.growing)],
+        "a growing segment as input" CompleteCompactionRequest {
+            collection_id: books, inputs: vec![input(fixture.growing_segment)],
         } => Aborted, "SEGMENT_CHANGED", "has changed since the compaction read it";
 
         "an unknown collection" DropSegmentsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown segment" DropSegmentsRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
-        "many segments" DropSegmentsRequest { collection_id: books, segment_ids: many(1) }
+        "too many segments" DropSegmentsRequest { collection_id: books, segment_ids: many(1) }
             => InvalidArgument, "segment_ids", TOO_MANY;
     }
 }
@@ -62,7 +63,7 @@ fn flushes(fixture: &Fixture) -> Vec<Case> {
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown segment" FlushRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
-        "many segments" FlushRequest { collection_id: books, segment_ids: many(1) }
+        "too many segments" FlushRequest { collection_id: books, segment_ids: many(1) }
             => InvalidArgument, "segment_ids", TOO_MANY;
 
         "an incomplete request id" FlushAllRequest { request: Some(v1::RequestId::default()) }
@@ -78,22 +79,22 @@ fn flushes(fixture: &Fixture) -> Vec<Case> {
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown segment" GetFlushStateRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
-        "many segments" GetFlushStateRequest { collection_id: books, segment_ids: many(1) }
+        "too many segments" GetFlushStateRequest { collection_id: books, segment_ids: many(1) }
             => InvalidArgument, "segment_ids", TOO_MANY;
     }
 }
 
-fn saves(fixture: &Fixture) -> Vec<Case> {
-    let (books, consumer, other) = (fixture.books, &fixture.data_node, &fixture.query_node);
+fn binlog_saves(fixture: &Fixture) -> Vec<Case> {
+    let (books, consumer, query_node) = (fixture.books, &fixture.data_node, &fixture.query_node);
     let with_state = |state: SegmentState| {
         vec![v1::SavedSegment {
-            segment_id: fixture.growing,
+            segment_id: fixture.growing_segment,
             state: state.into(),
             ..Default::default()
         }]
     };
-    // The checkpoint is the segment's current one, so the binlogs are not new.
-    let written = |binlogs: usize| {
+    // The report does not advance the segment's checkpoint, so its binlogs count as already saved.
+    let with_binlogs = |binlogs: usize| {
         let binlog = v1::Binlog {
             id: 1,
             kind: v1::BinlogKind::Insert.into(),
@@ -101,23 +102,23 @@ fn saves(fixture: &Fixture) -> Vec<Case> {
             files: vec![],
         };
         vec![v1::SavedSegment {
-            segment_id: fixture.growing,
+            segment_id: fixture.growing_segment,
             binlogs: vec![binlog; binlogs],
             ..Default::default()
         }]
     };
     cases! {
-        "many segments" SaveBinlogPathsRequest { segments: many(v1::SavedSegment::default()) }
+        "too many segments" SaveBinlogPathsRequest { segments: many(v1::SavedSegment::default()) }
             => InvalidArgument, "segments", TOO_MANY;
-        "many binlogs" SaveBinlogPathsRequest { segments: written(10_000) }
+        "too many binlogs" SaveBinlogPathsRequest { segments: with_binlogs(10_000) }
             => InvalidArgument, "INVALID_PARAMETER", "segments.binlogs has more than 256 entries";
         "an unknown session" SaveBinlogPathsRequest { session_id: UNKNOWN, epoch: 1, collection_id: books }
             => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
-        "another epoch" SaveBinlogPathsRequest {
+        "a wrong session epoch" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch + 1, collection_id: books,
         } => Aborted, "SESSION_FENCED", "has ended";
         "another worker's channel" SaveBinlogPathsRequest {
-            session_id: other.session_id, epoch: other.epoch, collection_id: books,
+            session_id: query_node.session_id, epoch: query_node.epoch, collection_id: books,
         } => Aborted, "CHANNEL_NOT_HELD", "is not assigned the channel of shard 0";
         "an unknown collection" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: UNKNOWN,
@@ -132,7 +133,7 @@ fn saves(fixture: &Fixture) -> Vec<Case> {
         } => FailedPrecondition, "SEGMENT_STATE", "is growing, so it cannot become dropped";
         "rows that are already saved" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
-            segments: written(1),
+            segments: with_binlogs(1),
         } => FailedPrecondition, "SEGMENT_BEHIND", "already has all rows up to timestamp 0";
     }
 }
@@ -156,7 +157,7 @@ fn checkpoints(fixture: &Fixture) -> Vec<Case> {
             => InvalidArgument, "channels[0].checkpoint.message_id", TOO_LONG;
         "an unknown session" UpdateChannelCheckpointRequest { session_id: UNKNOWN, epoch: 1 }
             => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
-        "another epoch" UpdateChannelCheckpointRequest {
+        "a wrong session epoch" UpdateChannelCheckpointRequest {
             session_id: consumer.session_id, epoch: consumer.epoch + 1,
         } => Aborted, "SESSION_FENCED", "has ended";
     }
@@ -167,7 +168,7 @@ fn reads(fixture: &Fixture) -> Vec<Case> {
     cases! {
         "an unknown segment" GetSegmentInfoRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
-        "many segments" GetSegmentInfoRequest { collection_id: books, segment_ids: many(1) }
+        "too many segments" GetSegmentInfoRequest { collection_id: books, segment_ids: many(1) }
             => InvalidArgument, "segment_ids", TOO_MANY;
 
         "an unknown collection" ListSegmentsRequest { collection_id: UNKNOWN }
@@ -176,7 +177,7 @@ fn reads(fixture: &Fixture) -> Vec<Case> {
             => InvalidArgument, "states", "contains an unspecified state";
         "an unknown state" ListSegmentsRequest { collection_id: books, states: vec![99] }
             => InvalidArgument, "states", "has the unknown value 99; the client may be from a newer release";
-        "many states" ListSegmentsRequest { collection_id: books, states: many(1) }
+        "too many states" ListSegmentsRequest { collection_id: books, states: many(1) }
             => InvalidArgument, "states", "has 10000 entries; at most 5 are allowed";
         "an invalid page token" ListSegmentsRequest { collection_id: books, page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", BAD_TOKEN;

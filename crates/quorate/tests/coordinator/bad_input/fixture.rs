@@ -1,10 +1,9 @@
-//! The objects that exist during the tests, so that a request can fail for other reasons than a missing
-//! object.
+//! Creates the objects that the bad-input tests refer to, so that not every request fails as "not found".
 
 use quorate_api::v1;
 use quorate_coordinator::CollectionId;
 
-use super::n;
+use super::n; // Short for `str::to_owned`.
 use crate::cluster::{Cluster, collection, database, until};
 use crate::sessions::{SessionStream, new_session};
 
@@ -16,8 +15,7 @@ pub(super) struct Fixture {
     pub(super) node: u64,
     /// The id of `books`.
     pub(super) books: u64,
-    /// The id of the growing segment.
-    pub(super) growing: u64,
+    pub(super) growing_segment: u64,
     /// The id of the loaded replica of `books`.
     pub(super) replica: u64,
     /// The session of `d1`, which consumes all channels.
@@ -108,7 +106,7 @@ impl Fixture {
         Self {
             node: cluster.node(0),
             books,
-            growing: assigned[0].segment_id,
+            growing_segment: assigned[0].segment_id,
             replica: replicas[0].replica_id,
             data_node,
             query_node,

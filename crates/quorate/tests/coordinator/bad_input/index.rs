@@ -1,4 +1,6 @@
 //! Invalid requests and their expected errors, for the gRPC service `Index`.
+//! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
+//! `n` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
 
 use super::{BAD_TOKEN, Case, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 

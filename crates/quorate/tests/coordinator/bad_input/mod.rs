@@ -1,4 +1,4 @@
-//! Bad input for every call: unknown ids and names, invalid state changes, ended epochs, names of 10,000
+//! Bad input for every call: unknown ids and names, invalid state changes, expired sessions, names of 10,000
 //! characters, lists of 10,000 entries, and missing fields. Each error must have the right code, name the
 //! field or the reason, and explain what is wrong.
 //!
@@ -10,8 +10,7 @@
     reason = "`cases!` adds the defaults even if a case sets every field"
 )]
 
-/// Builds cases of one message each from the case's name, the message and an [`Expected`]. It is defined
-/// before the modules that use it.
+/// Builds [`Case`]s from lines of `"label" Request { fields } => code, field or reason, message part;`.
 macro_rules! cases {
     ($(
         $case:literal $request:ident { $($field:ident: $value:expr),* $(,)? }
@@ -62,7 +61,7 @@ const METHODS_WITHOUT_BAD_INPUT: [&str; 6] = [
     "/quorate.v1.Snapshots/Save",
 ];
 
-/// An id that does not exist.
+/// An object id that does not exist.
 const UNKNOWN: u64 = 999_999;
 /// The error for [`long`] as a name.
 const TOO_LONG: &str = "has 10000 bytes; at most 255 are allowed";
@@ -71,10 +70,9 @@ const BAD_TOKEN: &str = "page.token is not a page token of this listing";
 
 /// The expected error: its code, the invalid field or the rejection's reason, and a part of its message.
 type Expected = (Code, &'static str, &'static str);
-/// Sends a request to the method of a path.
+/// Sends a case's request to the gRPC method at the given path.
 type Call = Box<dyn Fn(Channel, PathAndQuery) -> LocalBoxFuture<'static, Result<(), Status>>>;
 
-/// A request that must fail.
 struct Case {
     request: &'static str,
     label: &'static str,
@@ -125,7 +123,6 @@ fn field_or_reason(status: &Status) -> Option<String> {
 }
 
 trait Response: Message + Default + 'static {
-    /// Returns the failure that the response reports, if any.
     fn into_result(self) -> Result<(), Status>;
 }
 
@@ -147,7 +144,7 @@ impl Response for v1::WriteResponse {
     }
 }
 
-/// Calls a method. On the wire, a unary call looks like a streaming one.
+/// Calls a method as a bidirectional stream, which also works for unary methods.
 async fn call<M, R>(channel: Channel, path: PathAndQuery, messages: Vec<M>) -> Result<(), Status>
 where
     M: Message + 'static,
@@ -187,12 +184,10 @@ fn n(text: &str) -> String {
     text.to_owned()
 }
 
-/// A name of 10,000 characters.
 fn long() -> String {
     "x".repeat(10_000)
 }
 
-/// A list of 10,000 entries.
 fn many<T: Clone>(item: T) -> Vec<T> {
     vec![item; 10_000]
 }

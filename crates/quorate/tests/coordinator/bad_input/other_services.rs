@@ -1,5 +1,6 @@
 //! Bad input for the services that involve no collection and no worker: `Clients`, `Ids`, `Timestamps`,
 //! `Watch`, `Writes`, `Cluster`, `Members` and `Roles`.
+//! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
 
 use quorate_api::v1;
 use quorate_api::v1::write_request::Write;
@@ -15,11 +16,11 @@ pub(super) fn cases(fixture: &Fixture) -> Vec<Case> {
 
 fn clients() -> Vec<Case> {
     cases! {
-        "no id" RegisterRequest {} => InvalidArgument, "client_id", "has 0 bytes; it must have 16";
+        "no client id" RegisterRequest {} => InvalidArgument, "client_id", "has 0 bytes; it must have 16";
         "a long id" RegisterRequest { client_id: many(1) }
             => InvalidArgument, "client_id", "has 10000 bytes; it must have 16";
 
-        "no ids" AllocIdRequest {}
+        "a count of zero ids" AllocIdRequest {}
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
         "too many ids" AllocIdRequest { count: u64::MAX }
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
@@ -73,7 +74,7 @@ fn membership_and_roles(fixture: &Fixture) -> Vec<Case> {
             => InvalidArgument, "promote", "and remove are both empty; name a node";
         "many nodes" ChangeMembersRequest { remove: many(1) }
             => InvalidArgument, "remove", "has 10000 node ids; at most 64 are allowed";
-        "promoted and removed" ChangeMembersRequest { promote: vec![node], remove: vec![node] }
+        "a node both promoted and removed" ChangeMembersRequest { promote: vec![node], remove: vec![node] }
             => InvalidArgument, "remove", "which is also in promote";
         "an unknown node" ChangeMembersRequest { promote: vec![UNKNOWN] }
             => NotFound, "MEMBER_NOT_FOUND", "no member has the node id 999999";
@@ -85,7 +86,7 @@ fn membership_and_roles(fixture: &Fixture) -> Vec<Case> {
         "no port" AddPendingMemberRequest { name: "d".to_owned(), peer_address: "d".to_owned() }
             => InvalidArgument, "peer_address", "is invalid";
 
-        "no id" RoleHeartbeatRequest {}
+        "no candidate id" RoleHeartbeatRequest {}
             => InvalidArgument, "candidate_id", "must be 16 random bytes";
         "a long name" RoleHeartbeatRequest { candidate_id: vec![1; 16], name: long() }
             => InvalidArgument, "name", TOO_LONG;

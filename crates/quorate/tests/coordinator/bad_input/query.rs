@@ -1,4 +1,6 @@
 //! Invalid requests and their expected errors, for the gRPC service `Query`.
+//! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
+//! `n` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
 
 use quorate_api::v1;
 
@@ -145,7 +147,7 @@ fn resource_groups() -> Vec<Case> {
         } => FailedPrecondition, "COLLECTION_NOT_LOADED", NOT_LOADED;
         "many replicas" TransferReplicaRequest { collection: n("books"), replicas: 10_000 }
             => InvalidArgument, "INVALID_PARAMETER", "replicas must be from 1 to 16";
-        "more replicas than there are" TransferReplicaRequest {
+        "more replicas than the source group has" TransferReplicaRequest {
             collection: n("books"), source_resource_group: n("rg"), replicas: 2,
         } => FailedPrecondition, "REPLICAS_TOO_FEW", "replicas in the resource group \"rg\"; request at most that many";
     }

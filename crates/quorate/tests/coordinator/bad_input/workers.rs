@@ -1,4 +1,6 @@
 //! Invalid requests and their expected errors, for the gRPC services `Workers` and `Sessions`.
+//! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
+//! `n` makes a `String`, `long()` is a string of 10,000 bytes, and `many` makes a list of 10,000 items.
 
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
@@ -32,7 +34,7 @@ fn by_name(name: String) -> Option<v1::WhichWorker> {
     })
 }
 
-/// The channels of a collection.
+/// Selects the work items of a collection.
 fn work_of(collection: String) -> Option<v1::WhichWork> {
     Some(v1::WhichWork {
         collection,
@@ -80,7 +82,7 @@ fn assignments(fixture: &Fixture) -> Vec<Case> {
         selector(&|which| which.segment_id = UNKNOWN),
         selector(&|which| which.replica_id = UNKNOWN),
     );
-    let both = selector(&|which| (which.segment_id, which.shard) = (fixture.growing, Some(0)));
+    let both = selector(&|which| (which.segment_id, which.shard) = (fixture.growing_segment, Some(0)));
     cases! {
         "no assignment" MoveWorkRequest { to: by_name(n("d1")) } => InvalidArgument, "work", "is missing";
         "no target" MoveWorkRequest { work: work_of(n("papers")) } => InvalidArgument, "to", "is missing";
@@ -88,11 +90,11 @@ fn assignments(fixture: &Fixture) -> Vec<Case> {
             => InvalidArgument, "work.collection", TOO_LONG;
         "an unknown collection" MoveWorkRequest { work: work_of(n("none")), to: by_name(n("d1")) }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "to an unknown name" MoveWorkRequest { work: work_of(n("papers")), to: by_name(n("nobody")) }
+        "an unknown target name" MoveWorkRequest { work: work_of(n("papers")), to: by_name(n("nobody")) }
             => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
-        "to an unknown id" MoveWorkRequest { work: work_of(n("papers")), to: by_id(UNKNOWN) }
+        "an unknown target id" MoveWorkRequest { work: work_of(n("papers")), to: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
-        "to a worker of another kind" MoveWorkRequest { work: work_of(n("papers")), to: by_name(n("q1")) }
+        "a target of the wrong kind" MoveWorkRequest { work: work_of(n("papers")), to: by_name(n("q1")) }
             => InvalidArgument, "work", "matches no assignment for a worker of this kind";
 
         "no assignment" ExplainRequest {} => InvalidArgument, "work", "is missing";
@@ -129,7 +131,7 @@ fn session_streams() -> Vec<Case> {
             want,
         )
     };
-    // A proxy, so that it takes no assignments from the other workers.
+    // Opens the session as a proxy, so that no assignments move to it from the fixture's workers.
     let open = |change: fn(&mut v1::OpenSession, &mut v1::Worker)| {
         let mut open = new_session("p1");
         let mut worker = open.worker.take().unwrap();

@@ -1,7 +1,7 @@
-//! The fast election: reports a crashed or silent leader to the other voters, and elects when a majority
-//! agrees.
+//! The fast election: reports a crashed or silent leader to the other voters, and starts an election
+//! when a majority agrees.
 //!
-//! [`super::failure_reports`] makes the decision.   The election is openraft's leadership transfer, started
+//! [`super::failure_reports`] makes the decision. The election is openraft's leadership transfer, started
 //! on behalf of the failed leader: `handle_transfer_leader` ends the leader lease on this replica and, on the
 //! candidate, starts an ordinary election. It does nothing once the vote has changed, so a late decision is
 //! harmless.
@@ -31,8 +31,7 @@ use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::{convert, wire};
 
 /// The chosen candidate has this long to take over. Then the next reporter in the ranking tries, and so on.
-const BACKUP_AFTER: Duration = Duration::from_millis(60);
-/// An undelivered report is resent after this pause, until the report expires.
+const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(60);
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Another replica's report that the leader has failed.
@@ -40,8 +39,9 @@ const RESEND_PAUSE: Duration = Duration::from_millis(5);
 pub(crate) struct DownReport {
     pub(crate) from: NodeId,
     pub(crate) leader_term: LeaderTerm,
-    /// The leader process that failed.
+    /// The id of the leader's process run that failed.
     pub(crate) boot: BootId,
+    /// The reporter's last log position.
     pub(crate) last: Option<Position>,
     /// The reporter only suspects the leader, because it is silent.
     pub(crate) is_suspicion: bool,
@@ -77,8 +77,7 @@ impl CrashElection {
                         "a peer reports that the leader has failed"
                     );
                     let DownReport { from, leader_term, last, boot, is_suspicion } = received;
-                    // Ignore a report about a process other than the one that this replica knows as the
-                    // leader.
+                    // Ignore a report about another process run of the leader.
                     if self.observed.boot_of(leader_term).is_none_or(|known| known == boot) {
                         let valid_for = self.valid_for(is_suspicion);
                         tally.report(started.elapsed(), Report { from, leader_term, last, valid_for });
@@ -124,7 +123,7 @@ impl CrashElection {
         tasks: &mut JoinSet<()>,
     ) {
         let has_crashed = self.observed.leader_is_dead(leader_term);
-        let reported_silent = self.observed.bound_until(leader_term).is_some();
+        let reported_silent = self.observed.ignored_until(leader_term).is_some();
         let boot = self.observed.boot_of(leader_term);
         let Some(boot) = boot.filter(|_| has_crashed || self.observed.is_silent(leader_term)) else {
             if !reported_silent {
@@ -132,7 +131,7 @@ impl CrashElection {
             }
             return;
         };
-        let is_new_crash = has_crashed && self.observed.died() != Some(leader_term);
+        let is_new_crash = has_crashed && self.observed.last_crashed() != Some(leader_term);
         if tally.have_reported(now, leader_term) && !is_new_crash {
             return;
         }
@@ -190,7 +189,7 @@ impl CrashElection {
             best,
             rank,
         } = decision;
-        // A suspicion that no majority shares is not part of any failover, so `Detected` is recorded here.
+        // For a silent leader, mark `Detected` only now: without a majority, a suspicion starts no failover.
         self.timeline.mark(Step::Detected);
         self.timeline.mark(Step::Witnessed);
         tracing::info!(
@@ -209,7 +208,7 @@ impl CrashElection {
             let (raft, me, timeline) = (self.raft.clone(), self.me, Arc::clone(&self.timeline));
             let observed = Arc::clone(&self.observed);
             tasks.spawn(async move {
-                sleep(BACKUP_AFTER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
+                sleep(NEXT_CANDIDATE_DELAY * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
                 let still_fails = observed.leader_is_dead(leader_term) || observed.is_silent(leader_term);
                 if still_fails && vote.is_ok_and(|vote| leader_term_of(&vote) == Some(leader_term)) {
@@ -240,7 +239,6 @@ impl CrashElection {
     }
 }
 
-/// Sleeps until `time`, or forever if it is `None`.
 async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
@@ -248,7 +246,7 @@ async fn sleep_until_some(time: Option<Instant>) {
     }
 }
 
-/// openraft's transfer, on behalf of a dead leader.
+/// Runs openraft's leadership transfer to `to`, as if the failed leader had requested it.
 async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
     let from = types::vote(leader_term.term, leader_term.leader, true);
     match raft
@@ -256,7 +254,6 @@ async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
         .await
     {
         Ok(Ok(())) => {}
-        // The vote has changed, because another candidate was faster.
         Ok(Err(why)) => tracing::debug!(
             leader = %name_of(raft, leader_term.leader),
             leader_node = leader_term.leader.0,
@@ -277,7 +274,7 @@ async fn notify(peers: Arc<Peers>, member: Member, report: wire::DownReport, val
             sleep(RESEND_PAUSE).await;
         }
     };
-    // A replica that is cut off itself would warn at every renewal of its suspicion.
+    // Do not warn about an undelivered suspicion: an isolated replica would warn at every renewal.
     if timeout(valid_for, deliver).await.is_err() && !report.suspicion {
         tracing::warn!(%member, "could not notify this voter of the leader's crash");
     }

@@ -1,6 +1,6 @@
 //! The failure detector: decides when a follower suspects a leader that has gone silent.
 //!
-//! The follower probes the leader over the liveness link, and any echo or append counts as a response. The
+//! The follower probes the leader over a dedicated connection; any echo or append counts as a response. The
 //! threshold follows the longest recent gap between responses, within the bounds of the profile. A suspicion
 //! alone changes no leader: see [`super::crash`].
 
@@ -19,10 +19,10 @@ use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
-/// The threshold is this many times the longest recent gap. The silence behind a false suspicion is a gap
-/// too, so it multiplies the threshold by at least this factor.
+/// The threshold is this many times the longest recent gap. A silence that caused a false suspicion also
+/// counts as a gap, so each false suspicion multiplies the threshold by at least this factor.
 const GAP_FACTOR: u32 = 3;
-/// The weight of a gap halves in this time.
+/// The remembered longest gap decays by half in this time.
 const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
 
 /// Measures the leader's silence and adapts the threshold. It has no clock of its own.
@@ -61,8 +61,7 @@ impl Detector {
 
     /// Records a silence that ended with a response.
     pub fn record_gap(&mut self, gap: Duration) {
-        // Raft would have replaced the leader after so long, so this was a failure and says nothing about
-        // ordinary delays.
+        // Ignore a gap long enough for a Raft election: it was a failure, not an ordinary delay.
         if gap < self.timing.election_max + self.timing.election_min {
             self.longest_gap = self.longest_gap.max(gap);
         }
@@ -93,9 +92,9 @@ impl Detector {
     }
 }
 
-/// A leader's process (`boot`) and the time of its last response.
+/// A leader's process run (`boot`) and the time of its last response.
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct LastResponse {
     leader_term: LeaderTerm,
     boot: BootId,
     at: Instant,
@@ -116,7 +115,7 @@ impl FailureDetector {
         let mut ticks = interval(self.timing.probe_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut followed = None;
-        let mut suspect: Option<Heard> = None;
+        let mut suspect: Option<LastResponse> = None;
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let leader = self.leader();
             let leader_term = leader.map(|leader| leader.leader_term);
@@ -126,7 +125,7 @@ impl FailureDetector {
                     leader_term.map(|leader_term| (leader_term.leader, self.timing.probe_interval()));
                 self.peer_table.probe_often(probed);
             }
-            // The silence that ends with an election is not a gap between one leader's responses.
+            // Reset the detector for a new leader: the silence before an election must not count as a gap.
             let heard = leader.filter(|_| !is_new).map(|leader| leader.at);
             let is_silent = detector.tick(Instant::now(), heard);
             self.observed.set_silent(leader_term.filter(|_| is_silent));
@@ -150,13 +149,13 @@ impl FailureDetector {
     }
 
     /// The leader that this replica follows, once it has sent an append.
-    fn leader(&self) -> Option<Heard> {
+    fn leader(&self) -> Option<LastResponse> {
         let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
         let leader_term = leader_term.filter(|leader_term| leader_term.leader != self.me)?;
         let boot = self.observed.boot_of(leader_term)?;
         let echo = self.peer_table.last_echo(leader_term.leader, boot);
         let at = echo.max(self.observed.last_append(leader_term))?;
-        Some(Heard {
+        Some(LastResponse {
             leader_term,
             boot,
             at,
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_false_suspicion_backs_off_and_is_forgotten() {
+    fn a_false_suspicion_raises_the_threshold_until_it_decays() {
         let mut follower = Follower::new();
         assert_eq!(follower.silence(120), Some(100));
         assert_eq!(follower.silence(120), None);
@@ -240,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_followers_own_pause_is_not_the_leaders_silence() {
+    fn a_pause_of_the_follower_does_not_count_as_silence_of_the_leader() {
         let mut follower = Follower::new();
         follower.hears_for(ms(100));
         assert!(!follower.tick(ms(10_000)));

@@ -1,8 +1,8 @@
-//! Transfers leadership away from a stalled disk, if the other voters have faster ones.
+//! Transfers leadership if the leader's disk stalls and the other voters have faster disks.
 //!
 //! A leader commits through its followers' disks and its heartbeats go on, so no timeout would replace it.
 //! But where all disks are slow, as on shared storage, a transfer only adds an outage. The leader tells the
-//! two cases apart by timing an entry that changes nothing: only a majority with faster disks can commit it
+//! two cases apart by timing a no-op entry: only a majority with faster disks can commit it
 //! long before the leader has synced.
 
 use std::sync::Arc;
@@ -26,8 +26,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A write that waits for more than this many election timeouts is stalled. That is well before a client
 /// gives up.
 const STALL_TIMEOUTS: u32 = 4;
-/// How many times faster the other voters must be. Equal disks differ by up to two, because a write can wait
-/// for the sync before its own.
+/// How many times faster the other voters must be. Even equal disks can appear to differ by a factor of two,
+/// because a write may have to wait for the previous fsync before its own begins.
 const FASTER_BY: u32 = 4;
 
 pub(crate) struct DiskCheck {

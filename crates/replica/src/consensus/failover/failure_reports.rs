@@ -1,4 +1,4 @@
-//! Collects reports that the leader has failed, and decides when to elect whom.
+//! Collects reports that the leader has failed, and decides when to start an election and who campaigns.
 //!
 //! A decision needs unexpired reports about the same leader term from a majority of every voter set,
 //! including this replica's own. The decision waits briefly for the remaining voters, and is not repeated
@@ -17,7 +17,7 @@ use crate::consensus::term::LeaderTerm;
 
 /// How long a majority waits for the other voters' reports. Voters that decide on different reports can
 /// choose different candidates. Both then campaign in the same term, and the loser's vote deposes the winner.
-/// With five replicas, that made 3 of 30 failovers take 267 to 389 ms. Waiting costs half a millisecond when
+/// Without this wait, 3 of 30 five-replica failovers took 267 to 389 ms. Waiting costs 0.5 ms when
 /// all voters are up (medians of 30 crashes).
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
@@ -45,7 +45,7 @@ pub(crate) struct Decision {
 pub(crate) struct FailureReports {
     me: NodeId,
     reports: BTreeMap<NodeId, (Report, Duration)>,
-    /// The leader term that a majority has reported, and since when it has waited for the other voters.
+    /// The leader term that a majority has reported as failed, and when the wait for the other voters began.
     waiting_since: Option<(LeaderTerm, Duration)>,
     /// The last leader that was decided on, and until when that decision stands.
     decided: Option<(LeaderTerm, Duration)>,
@@ -81,7 +81,7 @@ impl FailureReports {
         self.waiting_since.map(|(_, since)| since + STRAGGLER_TIMEOUT)
     }
 
-    /// Stops waiting for reports, because there is no leader to replace.
+    /// Stops waiting for reports. Call it when there is no leader to replace.
     pub(crate) fn stop_waiting(&mut self) {
         self.waiting_since = None;
     }
@@ -107,7 +107,7 @@ impl FailureReports {
             .map(|(report, _)| (report.from, report.last))
             .collect();
         let has_majority = || {
-            quorate_types::sabotage!(NoWitnesses => return true;);
+            quorate_types::sabotage!(NoWitnesses => return true;); // A bug that only tests can inject.
             is_majority(voter_sets, |voter| reports.contains_key(voter))
         };
         let is_voter = voter_sets.iter().any(|set| set.contains(&self.me));
@@ -180,10 +180,10 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn an_election_without_failure_reports_would_be_noticed() {
+        fn the_tests_catch_an_injected_bug_that_skips_the_majority_check() {
             use quorate_types::sabotage::{Bug, with};
             let result =
-                std::panic::catch_unwind(|| with(Bug::NoWitnesses, which_replica_may_act_and_which_campaigns));
+                std::panic::catch_unwind(|| with(Bug::NoWitnesses, a_majority_picks_the_longest_log));
             assert!(result.is_err());
         }
     }
@@ -192,7 +192,7 @@ mod tests {
     type Seen = (u64, LeaderTerm, u64, u64);
 
     #[test]
-    fn which_replica_may_act_and_which_campaigns() {
+    fn a_majority_picks_the_longest_log() {
         let decision = |best, rank| {
             Some(Decision {
                 leader_term: TERM,
@@ -208,13 +208,13 @@ mod tests {
             ("only our report", &three, &[(1, TERM, 5, 0)], None),
             ("only a peer's report", &three, &[(2, TERM, 5, 0)], None),
             (
-                "both survivors, ours is the longer log",
+                "both followers report, our log is longer",
                 &three,
                 &[(1, TERM, 6, 0), (2, TERM, 5, 0)],
                 decision(1, 0),
             ),
             (
-                "both survivors, theirs is longer",
+                "both followers report, the peer's log is longer",
                 &three,
                 &[(1, TERM, 5, 0), (2, TERM, 6, 0)],
                 decision(2, 1),
@@ -226,26 +226,31 @@ mod tests {
                 decision(2, 1),
             ),
             (
-                "their report is about another term",
+                "the peer's report is about another term",
                 &three,
                 &[(1, TERM, 5, 0), (2, OLD_TERM, 5, 0)],
                 None,
             ),
             (
-                "their report has expired",
+                "the peer's report has expired",
                 &three,
                 &[(1, TERM, 5, 150), (2, TERM, 5, 0)],
                 None,
             ),
-            ("two of five", &five, &[(1, TERM, 5, 0), (2, TERM, 5, 0)], None),
             (
-                "three of five",
+                "two of five report",
+                &five,
+                &[(1, TERM, 5, 0), (2, TERM, 5, 0)],
+                None,
+            ),
+            (
+                "three of five report",
                 &five,
                 &[(1, TERM, 5, 0), (2, TERM, 5, 0), (3, TERM, 7, 0)],
                 decision(3, 2),
             ),
             (
-                "three of five without us",
+                "three of five report, but not this replica",
                 &five,
                 &[(2, TERM, 5, 0), (3, TERM, 5, 0), (4, TERM, 5, 0)],
                 None,
@@ -327,15 +332,7 @@ mod tests {
         let mut both = |now: u64| {
             let now = Duration::from_millis(now);
             for from in [1, 2] {
-                reports.report(
-                    now,
-                    Report {
-                        from: NodeId(from),
-                        leader_term: TERM,
-                        last: at(5),
-                        valid_for: VALID_FOR,
-                    },
-                );
+                reports.report(now, report(from, 5));
             }
             reports.decide(now, TERM, &voters).is_some()
         };
@@ -350,15 +347,7 @@ mod tests {
         let mut reports = FailureReports::new(ME);
         let now = Duration::ZERO;
         for from in [1, 2] {
-            reports.report(
-                now,
-                Report {
-                    from: NodeId(from),
-                    leader_term: TERM,
-                    last: at(5),
-                    valid_for: VALID_FOR,
-                },
-            );
+            reports.report(now, report(from, 5));
         }
         assert!(reports.have_reported(now, TERM));
         reports.withdraw_ours();

@@ -1,13 +1,13 @@
 //! Failover: the ways in which a cluster changes its leader.
 //!
-//! - **Crash**: liveness links show that the leader's process is gone, and the followers elect at once
-//!   ([`crash`]).
+//! - **Crash**: a dedicated connection (the liveness link) shows that the leader's process is gone, and the
+//!   followers start an election at once ([`crash`]).
 //! - **Silence**: the failure [`detector`] suspects the leader, which leads to the same election.
 //! - **Timeout**: openraft's own election with pre-vote, as the fallback.
 //! - **Transfer** ([`transfer`]): on request, at shutdown, or when the leader's disk stalls ([`disk_check`]).
 //!
 //! All of them only decide when an ordinary Raft election starts, and no read relies on a lease. A wrong
-//! report can therefore cost an election, but never an entry or a stale read (docs/safety.md).
+//! report can therefore cause a needless election, but no lost entry or stale read (docs/safety.md).
 //!
 //! Two rules limit needless elections. A replica acts only on reports from a majority, including its own
 //! ([`failure_reports`]). A voter ignores the leader lease only on its own evidence ([`vote_gate`]).

@@ -23,22 +23,22 @@ pub(crate) struct Observations {
     peer_table: Arc<PeerTable>,
     state: Mutex<State>,
     version: watch::Sender<u64>,
-    /// Until this time, the replica votes only if it saw the leader fail or transfer. See
-    /// [`super::vote_gate`].
+    /// Until this time after a restart, the replica votes only if it saw the leader fail or transfer.
     no_votes_until: Instant,
+    /// The highest commit index that a leader has sent.
     committed: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The newest leader term that has sent an append, and its leader's process.
+    /// The newest leader term that has sent an append, and the id of its leader's process run (boot).
     leader_boot: Option<(LeaderTerm, BootId)>,
     /// When that leader last sent an append.
     heard: Option<Instant>,
     /// The latest transfers, oldest first: the old leader's term, and the target. A transfer can begin before
     /// the previous one is known to have succeeded.
     transfers: VecDeque<(LeaderTerm, NodeId)>,
-    died: Option<LeaderTerm>,
+    last_crashed: Option<LeaderTerm>,
     /// The leader that the failure detector suspects now.
     silent: Option<LeaderTerm>,
     /// The leader that this replica last reported as silent, and until when it ignores that leader.
@@ -70,7 +70,6 @@ impl Observations {
         self.committed.fetch_max(index, Ordering::AcqRel);
     }
 
-    /// The highest index passed to [`Self::leader_committed`].
     pub(crate) fn committed(&self) -> u64 {
         self.committed.load(Ordering::Acquire)
     }
@@ -120,12 +119,11 @@ impl Observations {
     }
 
     pub(crate) fn record_crash(&self, leader_term: LeaderTerm) {
-        self.state().died = Some(leader_term);
+        self.state().last_crashed = Some(leader_term);
     }
 
-    /// The last leader term whose leader this replica saw crash.
-    pub(crate) fn died(&self) -> Option<LeaderTerm> {
-        self.state().died
+    pub(crate) fn last_crashed(&self) -> Option<LeaderTerm> {
+        self.state().last_crashed
     }
 
     /// Sets the leader that the failure detector suspects. Subscribers wake at every call with a suspect, to
@@ -137,7 +135,6 @@ impl Observations {
         }
     }
 
-    /// Whether the failure detector suspects this leader now.
     pub(crate) fn is_silent(&self, leader_term: LeaderTerm) -> bool {
         self.state().silent == Some(leader_term)
     }
@@ -152,7 +149,7 @@ impl Observations {
     }
 
     /// Until when this replica ignores this leader, because it has reported the leader as silent.
-    pub(crate) fn bound_until(&self, leader_term: LeaderTerm) -> Option<Instant> {
+    pub(crate) fn ignored_until(&self, leader_term: LeaderTerm) -> Option<Instant> {
         let (reported, until) = self.state().reported_silent?;
         (reported == leader_term && until > Instant::now()).then_some(until)
     }
@@ -161,7 +158,7 @@ impl Observations {
     pub(crate) fn failed(&self) -> Option<LeaderTerm> {
         let state = self.state();
         let silent = state.reported_silent.filter(|(_, until)| *until > Instant::now());
-        state.died.max(silent.map(|(leader_term, _)| leader_term))
+        state.last_crashed.max(silent.map(|(leader_term, _)| leader_term))
     }
 
     /// Whether the process that leads in `leader_term` has certainly ended.
@@ -201,12 +198,12 @@ impl Observations {
         state.heard.filter(|_| is_newest)
     }
 
-    /// The input of the vote gate, for a voter whose vote is for `follows`.
+    /// What [`super::vote_gate`] needs to admit or reject a vote request. `follows` is the current leader.
     pub(crate) fn voter_state(&self, follows: Option<LeaderTerm>) -> VoterState {
         VoterState {
             follows,
             leader_has_failed: follows.is_some_and(|leader_term| {
-                self.leader_is_dead(leader_term) || self.bound_until(leader_term).is_some()
+                self.leader_is_dead(leader_term) || self.ignored_until(leader_term).is_some()
             }),
             transfer: follows.and_then(|leader_term| self.transfer_of(leader_term)),
             no_votes_for: self.no_votes_until.saturating_duration_since(Instant::now()),
@@ -299,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_never_appended_here_cannot_be_called_dead() {
+    async fn a_leader_that_sent_no_append_is_never_considered_dead() {
         let peer_table = PeerTable::new();
         let observed = Observations::new(Arc::clone(&peer_table), Duration::ZERO);
         kill(&peer_table, BootId(1));
@@ -317,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_transfer_is_known_after_the_next_one_began() {
+    async fn recent_transfers_are_remembered_per_leader_term() {
         let observed = Observations::new(PeerTable::new(), Duration::ZERO);
         observed.transfer_seen(OLD, NodeId(3));
         observed.transfer_seen(OLD, NodeId(2));
