@@ -23,7 +23,7 @@ async fn write(channel: &Channel) -> Result<i64, Status> {
 }
 
 /// Returns the number of alarms, the bytes in use, and the quota.
-async fn space(channel: &Channel) -> (usize, i64, i64) {
+async fn quota_status(channel: &Channel) -> (usize, i64, i64) {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     let alarms = maintenance.alarm(AlarmRequest::default()).await.unwrap();
     let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
@@ -49,7 +49,7 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
         }
         assert!(
             last <= 2 * QUOTA_BYTES / VALUE_BYTES as i64,
-            "the quota is enforced"
+            "the quota is not enforced"
         );
     };
     let text = "etcdserver: mvcc: database space exceeded";
@@ -57,14 +57,14 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
         (rejection.code(), rejection.message()),
         (Code::ResourceExhausted, text)
     );
-    let (alarms, used, quota) = space(&follower).await;
+    let (alarms, used, quota) = quota_status(&follower).await;
     assert_eq!((alarms, quota), (1, QUOTA_BYTES));
     assert!(
         (QUOTA_BYTES..QUOTA_BYTES + 2 * VALUE_BYTES as i64).contains(&used),
         "{used}"
     );
     // Listing alarms is a linearizable read, so the leader has applied the same writes.
-    assert_eq!(space(&at_leader).await, (alarms, used, quota));
+    assert_eq!(quota_status(&at_leader).await, (alarms, used, quota));
     assert_eq!(
         write(&at_leader).await.unwrap_err().code(),
         Code::ResourceExhausted
@@ -73,7 +73,7 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
     // The usage is the same after a restart, which restores it from the log or a snapshot.
     kill(leader).await;
     cluster.restart(leader).await;
-    assert_eq!(space(&at_leader).await, (alarms, used, quota));
+    assert_eq!(quota_status(&at_leader).await, (alarms, used, quota));
 
     let compact = CompactionRequest {
         revision: last,
@@ -81,6 +81,6 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
     };
     KvClient::new(follower.clone()).compact(compact).await.unwrap();
     write(&follower).await.unwrap();
-    assert_eq!(space(&follower).await.0, 0);
+    assert_eq!(quota_status(&follower).await.0, 0);
     cluster.assert_converged().await;
 }

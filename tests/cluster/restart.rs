@@ -20,7 +20,7 @@ async fn killed_replica_with_many_connections_restarts_at_once() {
     for _ in 0..CONNECTIONS {
         connections.push(TcpStream::connect(&address).await.unwrap());
     }
-    // Once the last connection is served, all have been accepted.
+    // Send the HTTP/2 preface on the last connection. A response shows that all have been accepted.
     let last = connections.last_mut().unwrap();
     last.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
         .await
@@ -33,7 +33,7 @@ async fn killed_replica_with_many_connections_restarts_at_once() {
         // Either a reset or an orderly close is fine.
         let _ = timeout(LONG_TIMEOUT, client.read_to_end(&mut Vec::new()))
             .await
-            .expect("closed");
+            .expect("the old connection is closed");
     }
 }
 

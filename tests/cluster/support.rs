@@ -1,4 +1,4 @@
-//! Shared helpers: a running cluster, of which there is one at a time, and the checks of a recorded workload.
+//! Shared test helpers that start a cluster of real processes and check a recorded workload.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::{Channel, Endpoint};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
-/// A timeout that only a hanging test reaches.
+/// A timeout that expires only if a test hangs.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Creates a collection with a key field and a vector field. Returns its id and the id of its partition.
@@ -93,7 +93,6 @@ pub(crate) async fn segments(client: &Client, collection_id: u64) -> Vec<v1::Seg
     client.data().get_segment_info(request).await.unwrap().segments
 }
 
-/// Returns the id and row count of each binlog in `segments`.
 pub(crate) fn binlogs(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
     let binlogs = segments.iter().flat_map(|segment| &segment.binlogs);
     binlogs.map(|binlog| (binlog.id, binlog.rows)).collect()
@@ -102,7 +101,8 @@ pub(crate) fn binlogs(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
 /// Allows one cluster at a time. Several on a small machine would slow each other enough to cause elections.
 static CLUSTER_PERMIT: Semaphore = Semaphore::const_new(1);
 
-/// A stall this long may cause an election: the default profile's election timeout is at least 250 ms.
+/// A stall of the test machine this long may cause an election: the default profile's election timeout is at
+/// least 250 ms.
 pub(crate) const STALL: Duration = Duration::from_millis(200);
 /// Like [`STALL`], for the `lan` profile, whose election timeout is at least 80 ms.
 pub(crate) const STALL_LAN: Duration = Duration::from_millis(60);
@@ -138,7 +138,7 @@ pub(crate) fn test_dir() -> TempDir {
         .unwrap()
 }
 
-/// Returns the digest of a replica's content, as 32 hex digits.
+/// Returns the digest of a replica's state, as 32 hex digits.
 pub(crate) async fn content_digest(client: &Client, process: &Process) -> String {
     let status = client.cluster().status(process.node()).await.unwrap();
     let digest = status.content_digest.iter();
@@ -172,15 +172,19 @@ impl TestCluster {
         Self::with(replicas, |plan| plan).await
     }
 
-    /// Like [`Self::start`], with extra settings.
-    pub(crate) async fn with(replicas: usize, more: impl FnOnce(Plan) -> Plan) -> Self {
-        Self::within(test_dir(), replicas, more).await
+    /// Like [`Self::start`], but `adjust` can change the launch settings.
+    pub(crate) async fn with(replicas: usize, adjust: impl FnOnce(Plan) -> Plan) -> Self {
+        Self::within(test_dir(), replicas, adjust).await
     }
 
     /// Like [`Self::with`], in a directory that may hold an earlier cluster's data.
-    pub(crate) async fn within(directory: TempDir, replicas: usize, more: impl FnOnce(Plan) -> Plan) -> Self {
+    pub(crate) async fn within(
+        directory: TempDir,
+        replicas: usize,
+        adjust: impl FnOnce(Plan) -> Plan,
+    ) -> Self {
         let permit = CLUSTER_PERMIT.acquire().await.unwrap();
-        let plan = more(Plan::new(PROGRAM, directory.path()).replicas(replicas));
+        let plan = adjust(Plan::new(PROGRAM, directory.path()).replicas(replicas));
         let cluster = Cluster::start(plan).await.unwrap();
         let running = Self {
             cluster: Some(cluster),
@@ -214,7 +218,6 @@ impl TestCluster {
         processes.find(|process| process.name() == name).unwrap()
     }
 
-    /// Checks that every replica is running and has logged no panic.
     pub(crate) fn assert_no_crash(&self) {
         for process in self.processes() {
             assert_eq!(process.state(), State::Running, "{}", process.log_tail());
@@ -304,7 +307,6 @@ pub(crate) async fn wait_for_exit(process: &Process) {
         .expect("the process exits in time");
 }
 
-/// Sends SIGKILL, and waits until the process has ended.
 pub(crate) async fn kill(process: &Process) {
     process.kill().unwrap();
     wait_for_exit(process).await;

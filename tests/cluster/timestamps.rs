@@ -1,4 +1,4 @@
-//! Timestamps across leader failures.
+//! Tests that allocated timestamps keep increasing across leader failures.
 
 use quorate_client::Client;
 use quorate_testkit::timestamp_load::TimestampLoad;

@@ -18,10 +18,10 @@ use tokio::time::sleep;
 
 use crate::support::{LONG_TIMEOUT, PROGRAM, TestCluster, assert_exit_code, terminate, test_dir, until};
 
-/// Each release, with its feature level.
+/// Each release, with its feature level (which gates new features, like etcd's cluster version).
 const RELEASES: [(&str, u32); 2] = [("0.1.0", 7), ("0.2.0", 10)];
 /// Longer than any delay before a leader raises the feature level.
-const TIME_TO_RAISE: Duration = Duration::from_secs(3);
+const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
@@ -45,7 +45,7 @@ enum Leadership {
 async fn rolling_upgrade(leadership: Leadership) {
     let directory = test_dir();
     let program = directory.path().join("quorate");
-    install(&path_from("QUORATE_RELEASED_BINARY"), &program);
+    install(&path_from_env("QUORATE_RELEASED_BINARY"), &program);
     let plan = Plan::new(&program, directory.path());
     let cluster = TestCluster::within(directory, 3, |_| plan).await;
     let client = cluster.client().unwrap();
@@ -90,7 +90,7 @@ async fn rolling_upgrade(leadership: Leadership) {
     traffic.check(&cluster).await;
 }
 
-fn path_from(variable: &str) -> PathBuf {
+fn path_from_env(variable: &str) -> PathBuf {
     let path = env::var_os(variable).unwrap_or_else(|| panic!("set {variable}"));
     fs::canonicalize(path).unwrap()
 }
@@ -114,7 +114,7 @@ async fn wait_for_level(client: &Client, cluster: &TestCluster, level: u32) {
 }
 
 async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_level: u32) {
-    sleep(TIME_TO_RAISE).await;
+    sleep(LEVEL_RAISE_WAIT).await;
     for process in cluster.processes() {
         if process.state() == State::Running {
             let level = status(client, process).await.feature_level;
@@ -171,9 +171,10 @@ impl Traffic {
             outputs.len(),
             etcd.record.calls.len()
         );
+        // `told` is the outcome that the client saw.
         for call in &etcd.record.calls {
             if let CallOutcome::NotExecuted(error) | CallOutcome::Unknown(error) = &call.told {
-                println!("on a bare connection: {error}");
+                println!("on a connection without retries: {error}");
                 assert!(!error.contains("etcdserver:"), "a replica failed a call");
             }
         }
@@ -192,7 +193,7 @@ impl Traffic {
 
 /// Returns the standard output of each successful put, and the error of each failed one.
 async fn put_with_etcdctl(endpoints: String, stopped: watch::Receiver<bool>) -> Vec<String> {
-    let mut etcdctl = Command::new(path_from("QUORATE_ETCD_BIN").join("etcdctl"));
+    let mut etcdctl = Command::new(path_from_env("QUORATE_ETCD_BIN").join("etcdctl"));
     etcdctl.env_clear().kill_on_drop(true);
     etcdctl.args(["--endpoints", &endpoints, "--command-timeout", "90s"]);
     etcdctl.args(["put", "etcdctl", "value"]);

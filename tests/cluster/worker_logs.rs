@@ -1,8 +1,10 @@
 //! Checks the logs of several workers: no two may hold an exclusive assignment at the same time.
 //!
-//! [`Holders`] does the check. A killed worker holds nothing. A fenced worker (its session ended) may believe
-//! that it holds an assignment that has moved, which is why its reports carry its epoch. Query assignments
-//! are not checked, because two nodes serve such an assignment while it moves.
+//! [`Holders`] does the check. A worker logs "took" when it acquires an assignment, and "left", "failed" or
+//! "built" (an index) when it releases one. A killed worker holds nothing. A fenced worker (its session
+//! ended) may believe that it holds an assignment that has moved, which is why its reports carry its
+//! session's epoch as a fencing token. Query assignments are not checked, because two nodes serve such an
+//! assignment while it moves.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +55,7 @@ pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
     })
 }
 
-/// Collects the binlogs that the data nodes reported.
+/// Collects the binlogs that the data nodes reported. The cluster accepted each, so each must be `counted`.
 pub(crate) fn reported(worker_logs: &[WorkerLog]) -> ReportedRows {
     let mut rows = ReportedRows::default();
     let events = worker_logs.iter().flat_map(|worker_log| &worker_log.events);
@@ -91,8 +93,8 @@ fn overlapping_holders_are_detected() {
         ("both workers hold the channel", "1 took", 9, false),
         ("the first worker was fenced", "1 took, 6 fenced", 9, true),
     ];
-    for (name, first, killed_ns, want) in cases {
+    for (name, first, killed_ns, is_valid) in cases {
         let worker_logs = [worker_log("4 took", 9), worker_log(first, killed_ns)];
-        assert_eq!(overlapping_holders(&worker_logs).is_empty(), want, "{name}");
+        assert_eq!(overlapping_holders(&worker_logs).is_empty(), is_valid, "{name}");
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Event {
     pub(crate) binlog: Option<Binlog>,
 }
 
-/// An assignment that a worker can hold.
+/// Identifies an assignment: a channel, a segment to serve, or an index to build.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub(crate) struct Work {
     pub(crate) kind: String,
@@ -56,7 +56,6 @@ pub(crate) struct Binlog {
     pub(crate) rows: u64,
 }
 
-/// All events of a worker, and the time at which it was killed.
 #[derive(Debug)]
 pub(crate) struct WorkerLog {
     pub(crate) events: Vec<Event>,
@@ -68,7 +67,8 @@ pub(crate) struct Worker {
     process: Child,
     lines: mpsc::UnboundedReceiver<Event>,
     pub(crate) received: Vec<Event>,
-    /// The assignments that the worker holds according to the received events, each with its generation.
+    /// The assignments that the worker holds according to the received events, each with its generation,
+    /// which increases when the same work is assigned again.
     pub(crate) held: BTreeMap<Work, u32>,
 }
 
@@ -150,7 +150,6 @@ impl Worker {
         self.process.wait().unwrap().code()
     }
 
-    /// Kills the worker with SIGKILL, and returns its log.
     pub(crate) async fn kill(mut self) -> WorkerLog {
         let killed_ns = now_ns();
         self.signal(Signal::KILL);

@@ -1,4 +1,4 @@
-//! What happens to assignments when worker processes are killed, restarted or paused.
+//! Tests what happens to assignments when worker processes are killed, restarted or paused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ async fn create_collections(cluster: &TestCluster, count: usize) {
 }
 
 /// Measures the time from killing one of two data nodes until the other holds every channel.
-async fn takeover(cluster: &TestCluster) -> Duration {
+async fn measure_takeover(cluster: &TestCluster) -> Duration {
     create_collections(cluster, 4).await;
     let mut one = data_node(cluster, "one", &LONG_TTL);
     one.wait_until_holding(8).await;
@@ -50,13 +50,13 @@ async fn takeover(cluster: &TestCluster) -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_workers_channels_move_sooner_without_a_grace_period() {
     let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("3000")).await;
-    let waited = takeover(&cluster).await;
+    let with_grace = measure_takeover(&cluster).await;
     drop(cluster);
     let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("0")).await;
-    let at_once = takeover(&cluster).await;
+    let without_grace = measure_takeover(&cluster).await;
     assert!(
-        at_once < waited,
-        "{at_once:?} without a grace period, {waited:?} with a grace period of 3 s"
+        without_grace < with_grace,
+        "{without_grace:?} without a grace period, {with_grace:?} with a grace period of 3 s"
     );
 }
 
@@ -72,7 +72,6 @@ async fn wait_until_watched(client: &Client) -> Vec<v1::Channel> {
     channels
 }
 
-/// This is what happens to each worker in a rolling restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_that_restarts_within_the_grace_period_keeps_its_assignments() {
     // With this grace period, the worker returns in time even on a slow machine.
@@ -129,7 +128,7 @@ async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segme
             binlogs: vec![binlog],
             ..Default::default()
         };
-        let written = v1::SaveBinlogPathsRequest {
+        let save_request = v1::SaveBinlogPathsRequest {
             session_id,
             epoch,
             collection_id,
@@ -137,13 +136,13 @@ async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segme
             segments: vec![saved],
             request: None,
         };
-        let response = client.data().save_binlog_paths(written).await;
+        let response = client.data().save_binlog_paths(save_request).await;
         assert!(response.is_err_and(is_fenced));
         let checkpoint = Some(v1::Checkpoint {
             timestamp: 1,
             ..Default::default()
         });
-        let read = v1::UpdateChannelCheckpointRequest {
+        let update_request = v1::UpdateChannelCheckpointRequest {
             session_id,
             epoch,
             channels: vec![v1::ChannelCheckpoint {
@@ -153,7 +152,7 @@ async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segme
             }],
             request: None,
         };
-        let response = client.data().update_channel_checkpoint(read).await;
+        let response = client.data().update_channel_checkpoint(update_request).await;
         assert!(response.is_err_and(is_fenced));
     }
 }
@@ -167,7 +166,7 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     stale.wait_until_holding(2).await;
     let sessions: Vec<v1::Session> = client.sessions().list_all(None).try_collect().await.unwrap();
     stale.signal(Signal::STOP);
-    // The paused worker would have to report these rows.
+    // These rows go to the paused worker's channels, so the other worker must take over to write them.
     let rows = insert(&client, ids, 2, 1_000).await;
     let mut other = data_node(&cluster, "other", &[]);
     while other
@@ -192,11 +191,11 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     assert_reports_are_fenced(&client, &sessions[0], &existing).await;
 
     // No stale report took effect: the other worker has the channels, and only its reports count.
-    let wrote = other.received.iter().filter_map(|entry| entry.binlog);
-    let wrote: BTreeMap<u64, u64> = wrote.map(|binlog| (binlog.id, binlog.rows)).collect();
-    assert_eq!(wrote.values().sum::<u64>(), rows);
+    let written = other.received.iter().filter_map(|entry| entry.binlog);
+    let written: BTreeMap<u64, u64> = written.map(|binlog| (binlog.id, binlog.rows)).collect();
+    assert_eq!(written.values().sum::<u64>(), rows);
     let listed = binlogs(&segments(&client, ids.0).await);
-    assert_eq!(listed.into_iter().collect::<BTreeMap<_, _>>(), wrote);
+    assert_eq!(listed.into_iter().collect::<BTreeMap<_, _>>(), written);
     for channel in wait_until_watched(&client).await {
         assert_eq!(
             (channel.worker_name.as_str(), channel.checkpoint),
@@ -206,8 +205,8 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     client.close().await;
 }
 
-/// The leader closes a silent worker's connection. The worker did not close it, so its session must outlast
-/// the grace period.
+/// The leader closes a silent worker's connection. The grace period, after which a disconnected worker's
+/// session ends, applies only if the worker closed the connection, so this session must survive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn briefly_paused_worker_keeps_its_assignments() {
     let cluster = TestCluster::with(3, short_keepalive).await;

@@ -20,7 +20,7 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
 /// The `Debug`-formatted fields that identify the responding member and its term.
 const RESPONDER_FIELDS: &[&str] = &["cluster_id: ", "member_id: ", "raft_term: "];
 
-/// Runs a scenario against both servers and compares the transcripts.
+/// Runs a scenario against both servers and compares the transcripts. `programs` is etcd's directory.
 pub(crate) async fn run(scenario: Scenario, programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
     let (etcd, other) = (servers.etcd(), servers.other());

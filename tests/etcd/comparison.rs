@@ -1,4 +1,4 @@
-//! Runs a script against both servers, and compares their responses after each step.
+//! Runs a script of API calls against etcd and Quorate, and compares their responses after each step.
 //!
 //! Both servers run each step concurrently. At the end, all keys are compared at the most recent readable
 //! revisions. The first differences are reported in full, with the operation and both responses.
@@ -19,7 +19,7 @@ const PRINTED_MAX: usize = 8;
 const REVISIONS_MAX: usize = 400;
 
 /// If this variable is `1`, every operation is printed with etcd's response.
-const SHOW: &str = "QUORATE_ETCD_SHOW";
+const PRINT_STEPS_VAR: &str = "QUORATE_ETCD_SHOW";
 
 /// Both servers, and the differences found so far.
 pub(crate) struct Comparison {
@@ -31,14 +31,14 @@ pub(crate) struct Comparison {
     differences: Vec<String>,
     /// The latest revision that etcd has reported.
     revision: i64,
-    /// etcd's latest response.
-    last: Response,
+    last_etcd_response: Response,
     began: Instant,
     prints_steps: bool,
 }
 
 impl Comparison {
-    /// Starts the servers. `area` names the script. `programs` and `etcdctl` are directories of binaries.
+    /// Starts the servers. `area` names the script. `programs` is the directory of etcd, and `etcdctl` that
+    /// of etcdctl.
     pub(crate) async fn start(
         area: &str,
         programs: &Path,
@@ -52,14 +52,14 @@ impl Comparison {
         Ok(Self {
             etcd: System::new(&servers.etcd(), etcdctl),
             quorate: System::new(&servers.other(), etcdctl),
-            known_differences: KnownDifferences::of(area)?,
+            known_differences: KnownDifferences::for_area(area)?,
             servers,
             steps: 0,
             differences: Vec::new(),
             revision: 0,
-            last: Response::default(),
+            last_etcd_response: Response::default(),
             began: Instant::now(),
-            prints_steps: std::env::var_os(SHOW).is_some_and(|value| value == "1"),
+            prints_steps: std::env::var_os(PRINT_STEPS_VAR).is_some_and(|value| value == "1"),
         })
     }
 
@@ -67,9 +67,8 @@ impl Comparison {
         self.revision
     }
 
-    /// Returns etcd's response to the last step.
-    pub(crate) fn last(&self) -> &Response {
-        &self.last
+    pub(crate) fn last_etcd_response(&self) -> &Response {
+        &self.last_etcd_response
     }
 
     pub(crate) fn differs(&self) -> bool {
@@ -86,6 +85,7 @@ impl Comparison {
             .or_else(|| etcd.get("body.header.revision"))
             .and_then(|revision| revision.parse().ok());
         self.revision = self.revision.max(revision.unwrap_or_default());
+        // The harness adds these fields if an expected item did not arrive, or if the step is invalid.
         if let Some(error) = ["missing", "script"].iter().find_map(|path| etcd.get(path)) {
             self.record_difference(
                 step,
@@ -108,7 +108,7 @@ impl Comparison {
         if self.prints_steps {
             println!("{}\n{}", step.text, etcd.print().join("\n"));
         }
-        self.last = etcd;
+        self.last_etcd_response = etcd;
     }
 
     fn record_difference(&mut self, step: &Step, what: &str, printed: &[String]) {
@@ -129,7 +129,7 @@ impl Comparison {
                 r#"Range key: "\0" range_end: "\0" revision: {revision}"#
             ))?;
             self.perform(&step).await;
-            if self.last.get("code").is_some() {
+            if self.last_etcd_response.get("code").is_some() {
                 // This revision is compacted, and so are all earlier ones.
                 break;
             }
@@ -155,7 +155,7 @@ impl Comparison {
         for known in unseen {
             let _ = writeln!(
                 report,
-                "the listed difference did not occur for\n    {}\n",
+                "an expected difference did not occur for\n    {}\n",
                 known.operation
             );
         }

@@ -16,7 +16,7 @@ use crate::response::{Line, Response, json};
 /// A timeout that expires only if a call hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// etcdctl against one server.
+/// Runs etcdctl against one server.
 #[derive(Debug, Clone)]
 pub(crate) struct Etcdctl {
     program: PathBuf,
@@ -52,7 +52,6 @@ impl Etcdctl {
         command
     }
 
-    /// Runs etcdctl to completion.
     pub(crate) async fn run(&self, arguments: &[String], input: &str) -> Response {
         let running = async {
             let mut child = self.command(arguments).spawn()?;

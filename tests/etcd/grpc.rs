@@ -15,19 +15,16 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use crate::message::{self, Dynamic};
+use crate::message::{self, DynamicCodec};
 use crate::response::{Line, Response};
 
 /// A timeout that expires only if a call hangs.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The timeout for the next message of a stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The capacity of a stream's send queue. A script sends its messages one at a time.
-const UNSENT_MAX: usize = 16;
-/// The maximum size of a response.
+/// A small queue suffices, because a script sends a stream's messages one at a time.
+const SEND_QUEUE_CAPACITY: usize = 16;
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// A connection to one server.
 #[derive(Debug, Clone)]
 pub(crate) struct GrpcClient(Channel);
 
@@ -40,14 +37,14 @@ impl GrpcClient {
     async fn ready(
         &self,
         method: &MethodDescriptor,
-    ) -> Result<(Grpc<Channel>, PathAndQuery, Dynamic), Status> {
+    ) -> Result<(Grpc<Channel>, PathAndQuery, DynamicCodec), Status> {
         let mut client = Grpc::new(self.0.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let unreachable =
             |error: tonic::transport::Error| Status::unavailable(format!("unreachable: {error:?}"));
         client.ready().await.map_err(unreachable)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::from_maybe_shared(path).expect("proto names form a valid path");
-        Ok((client, path, Dynamic(method.output())))
+        Ok((client, path, DynamicCodec(method.output())))
     }
 
     /// Makes a unary call, or a streaming call that ends by itself.
@@ -75,7 +72,7 @@ impl GrpcClient {
         token: Option<&str>,
     ) -> Result<Stream, Status> {
         let (mut client, path, codec) = self.ready(method).await?;
-        let (requests, unsent) = mpsc::channel(UNSENT_MAX);
+        let (requests, unsent) = mpsc::channel(SEND_QUEUE_CAPACITY);
         // The channel is empty, so this cannot fail.
         let _ = requests.try_send(first);
         let unsent = stream::unfold(unsent, |mut unsent| async move {
@@ -93,7 +90,7 @@ impl GrpcClient {
             requests,
             responses: responses.into_inner(),
             received: VecDeque::new(),
-            last: None,
+            last_event: None,
         })
     }
 }
@@ -113,7 +110,6 @@ fn timed_out() -> Status {
     Status::deadline_exceeded("the test timed out waiting for a response")
 }
 
-/// Flattens a response or an error to lines.
 pub(crate) fn flatten_result(response: &Result<DynamicMessage, Status>) -> Response {
     match response {
         Ok(message) => Response::new(message::lines("", message)),
@@ -135,8 +131,9 @@ pub(crate) struct Stream {
     responses: Streaming<DynamicMessage>,
     /// Items that have arrived but have not been taken.
     received: VecDeque<Item>,
-    /// The watch and last revision of the latest response with events, unless that response was a fragment.
-    last: Option<(i128, i128)>,
+    /// The watch id and revision of the latest event; `None` after a fragment. Detects a revision whose
+    /// events were split across responses, which only fragments may do.
+    last_event: Option<(i128, i128)>,
 }
 
 /// An event, a response without events, or the end of the stream.
@@ -167,7 +164,7 @@ impl Stream {
                 Ok(ended) => {
                     let lines = match ended {
                         Err(status) => status_lines("end.", &status),
-                        _ => vec![Line::new("end", "in order")],
+                        _ => vec![Line::new("end", "without an error")],
                     };
                     self.received.push_back(Item {
                         watch: i128::MAX,
@@ -220,22 +217,22 @@ impl Stream {
             let mut lines = message::lines("event", event);
             lines.insert(0, Line::new("watch_id", watch.to_string()));
             if header_revision < revision {
-                lines.push(Line::new("head", format!("is at {header_revision}")));
+                lines.push(Line::new("stale_header", header_revision.to_string()));
             }
-            if index == 0 && self.last == Some((watch, revision)) {
+            if index == 0 && self.last_event == Some((watch, revision)) {
                 lines.push(Line::new(
                     "atomic",
                     "false: the revision began in an earlier response",
                 ));
             }
-            self.last = Some((watch, revision));
+            self.last_event = Some((watch, revision));
             self.received.push_back(Item { watch, lines });
         }
         let fragment = message
             .get_field_by_name("fragment")
             .and_then(|value| value.as_bool());
         if fragment == Some(true) {
-            self.last = None;
+            self.last_event = None;
         }
     }
 }

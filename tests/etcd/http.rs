@@ -1,5 +1,5 @@
-//! A plain HTTP client for the gateway and the probes. It compares JSON as it is sent, without the proto
-//! descriptors.
+//! A plain HTTP client for etcd's JSON gateway and health probes. It flattens each response to (path, value)
+//! lines for comparison, without using the proto descriptors.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use crate::response::{Line, Response, json};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One HTTP request of a script.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) method: &'static str,
@@ -34,7 +33,7 @@ async fn exchange(address: &str, request: &Request, token: Option<&str>) -> io::
         method, path, body, ..
     } = request;
     let authorization = token.map_or(String::new(), |token| format!("Authorization: {token}\r\n"));
-    // HTTP/1.0, so that streams are not chunked.
+    // Use HTTP/1.0, so that streams are not chunked.
     let length = body.len();
     let text = format!("{method} {path} HTTP/1.0\r\n{authorization}Content-Length: {length}\r\n\r\n{body}");
     let mut stream = TcpStream::connect(address).await?;

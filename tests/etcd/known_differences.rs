@@ -9,9 +9,8 @@ use std::collections::BTreeSet;
 /// lines.
 const FILE: &str = include_str!("differences");
 
-/// One intentional difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct KnownDifference {
     pub(crate) area: String,
     pub(crate) operation: String,
     /// Lines with the signs `-` (etcd) and `+` (Quorate).
@@ -19,25 +18,25 @@ pub(crate) struct Entry {
 }
 
 /// Matches any output of etcd, for cases where that is long and irrelevant.
-const ANYTHING: &str = "- ...";
+const ETCD_WILDCARD: &str = "- ...";
 
-impl Entry {
+impl KnownDifference {
     fn matches(&self, printed: &[String]) -> bool {
         let differing = printed.iter().filter(|line| !line.starts_with(' '));
-        if self.lines.iter().any(|line| line == ANYTHING) {
-            let is_quorates = |line: &&String| line.starts_with('+');
+        if self.lines.iter().any(|line| line == ETCD_WILDCARD) {
+            let is_quorate_line = |line: &&String| line.starts_with('+');
             return self
                 .lines
                 .iter()
-                .filter(is_quorates)
-                .eq(differing.filter(is_quorates));
+                .filter(is_quorate_line)
+                .eq(differing.filter(is_quorate_line));
         }
         self.lines.iter().eq(differing)
     }
 }
 
-pub(crate) fn all() -> Result<Vec<Entry>, String> {
-    let mut all: Vec<Entry> = Vec::new();
+pub(crate) fn all() -> Result<Vec<KnownDifference>, String> {
+    let mut all: Vec<KnownDifference> = Vec::new();
     let mut reasons = 0;
     for (number, line) in (1..).zip(FILE.lines()) {
         let invalid = |what: &str| format!("differences, line {number}: {what}");
@@ -48,7 +47,7 @@ pub(crate) fn all() -> Result<Vec<Entry>, String> {
             if reasons != all.len() {
                 return Err(invalid("the previous entry has no reason"));
             }
-            all.push(Entry {
+            all.push(KnownDifference {
                 area: area.to_owned(),
                 operation: operation.to_owned(),
                 lines: Vec::new(),
@@ -77,12 +76,12 @@ pub(crate) fn all() -> Result<Vec<Entry>, String> {
 /// Tracks which of an area's intentional differences have occurred.
 #[derive(Debug, Default)]
 pub(crate) struct KnownDifferences {
-    entries: Vec<Entry>,
+    entries: Vec<KnownDifference>,
     seen: BTreeSet<usize>,
 }
 
 impl KnownDifferences {
-    pub(crate) fn of(area: &str) -> Result<Self, String> {
+    pub(crate) fn for_area(area: &str) -> Result<Self, String> {
         let entries = all()?.into_iter().filter(|entry| entry.area == area).collect();
         Ok(Self {
             entries,
@@ -98,8 +97,7 @@ impl KnownDifferences {
         at.is_some()
     }
 
-    /// Returns the entries that have not occurred.
-    pub(crate) fn unseen(&self) -> Vec<&Entry> {
+    pub(crate) fn unseen(&self) -> Vec<&KnownDifference> {
         let unseen = self
             .entries
             .iter()

@@ -12,7 +12,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::servers::{LONG, plan, start_quorate};
+use crate::servers::{LONG_TIMEOUT, plan, start_quorate};
 
 /// Longer than a replica takes to report that it has lost the leader.
 const OUTAGE: Duration = Duration::from_secs(5);
@@ -75,7 +75,7 @@ struct Running {
 impl Running {
     async fn wait_for_line(&mut self, text: &str) {
         let reading = async { while !self.lines.next_line().await.unwrap().expect(text).contains(text) {} };
-        timeout(LONG, reading).await.expect(text);
+        timeout(LONG_TIMEOUT, reading).await.expect(text);
     }
 }
 
@@ -88,7 +88,8 @@ async fn cluster(replicas: usize) -> Result<(Cluster, TempDir), String> {
     Ok((cluster, directory))
 }
 
-/// Like a Kubernetes Service: new connections go to the current backend, and open ones stay.
+/// Starts a TCP proxy and returns its address. As with a Kubernetes Service, new connections go to the
+/// current backend, and open ones stay with theirs.
 async fn service(backend: watch::Receiver<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -126,7 +127,7 @@ pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(
     at(&healthy).run("put key moved").await;
     watcher.wait_for_line("moved").await;
 
-    // Each process picks its first endpoint at random.
+    // Each etcdctl process picks its first endpoint at random.
     let both = at(&format!("{cut_off},{healthy}"));
     for _ in 0..8 {
         both.run("put counter v").await;
@@ -151,8 +152,8 @@ pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(
     Ok(())
 }
 
-/// The client logs in again for each new
-/// stream, and its idle watch is older than the last compaction.
+/// Streams must stay open during the outage. Reopening one would fail, because the client must log in again
+/// for each new stream, and its idle watch would resume from a compacted revision.
 pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<(), String> {
     let (cluster, _directory) = cluster(3).await?;
     let mut etcdctl = GoClient {
@@ -169,7 +170,7 @@ pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<
     let mut keepalive = etcdctl.start(&format!("lease keep-alive {lease}"));
     keepalive.wait_for_line("keepalived").await;
     // `etcdctl watch` requires a leader and ends when there is none, as with etcd. So test with
-    // `make-mirror`, whose watch does not.
+    // `make-mirror`, whose watch does not require one.
     let (copy, _other_directory) = self::cluster(1).await?;
     let at_copy = GoClient {
         programs,

@@ -51,13 +51,12 @@ use resets::Language;
 use script::AREAS;
 use servers::Route;
 
-/// The variable that names the directory of etcd and etcdctl.
-const PROGRAMS: &str = "QUORATE_ETCD_BIN";
+const ETCD_DIR_VAR: &str = "QUORATE_ETCD_BIN";
 /// If this variable is `1`, a test that cannot run fails.
-const REQUIRED: &str = "QUORATE_REQUIRE_ETCD";
+const REQUIRE_ETCD_VAR: &str = "QUORATE_REQUIRE_ETCD";
 const NO_ETCD_CLIENT: &str = "built without `--features quorate-testkit/etcd-client`, which needs protoc";
 /// The variable with the seed for random transactions. By default, one fixed and one random seed run.
-const SEED: &str = "QUORATE_SEED";
+const SEED_VAR: &str = "QUORATE_SEED";
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
@@ -78,20 +77,20 @@ fn main() -> ExitCode {
         }
     }
     for &area in AREAS.iter().filter(|area| area.starts_with("etcdctl")) {
-        let missing = programs().and_then(|programs| old_etcdctl(&programs)).err();
+        let missing = programs().and_then(|programs| etcdctl_3_4_dir(&programs)).err();
         trials.push(trial(&format!("{area}_3_4"), missing, async move |programs| {
-            run_script(area, programs, &old_etcdctl(programs)?, Route::Direct).await
+            run_script(area, programs, &etcdctl_3_4_dir(programs)?, Route::Direct).await
         }));
     }
-    let unbuilt = || (!IS_BUILT).then(|| NO_ETCD_CLIENT.to_owned());
+    let missing_client = || (!IS_BUILT).then(|| NO_ETCD_CLIENT.to_owned());
     for &(name, scenario) in SCENARIOS {
         let test = async move |programs: &Path| Box::pin(client::run(scenario, programs)).await;
-        trials.push(trial(name, unbuilt(), test));
+        trials.push(trial(name, missing_client(), test));
     }
     let resets = |language| async move |programs: &Path| resets::run(language, programs).await;
     trials.extend([
         trial("resets_go", None, resets(Language::Go)),
-        trial("resets_rust", unbuilt(), resets(Language::Rust)),
+        trial("resets_rust", missing_client(), resets(Language::Rust)),
         trial("redials", None, redials::run),
         trial(
             "leaderless_calls_move",
@@ -122,7 +121,7 @@ fn trial(
 ) -> Trial {
     let missing = programs().err().or(missing);
     if let Some(why) = &missing {
-        if std::env::var_os(REQUIRED).is_some_and(|value| value == "1") {
+        if std::env::var_os(REQUIRE_ETCD_VAR).is_some_and(|value| value == "1") {
             let failed = Failed::from(format!("required, but it cannot run here: {why}"));
             return Trial::test(name, || Err(failed));
         }
@@ -146,24 +145,23 @@ async fn run_script(area: &str, programs: &Path, etcdctl: &Path, route: Route) -
 }
 
 fn programs() -> Result<PathBuf, String> {
-    let Some(directory) = std::env::var_os(PROGRAMS).filter(|directory| !directory.is_empty()) else {
+    let Some(directory) = std::env::var_os(ETCD_DIR_VAR).filter(|directory| !directory.is_empty()) else {
         return Err(format!(
-            "{PROGRAMS} is not set to a directory with etcd and etcdctl"
+            "{ETCD_DIR_VAR} is not set to a directory with etcd and etcdctl"
         ));
     };
     let directory = PathBuf::from(directory);
     let missing = ["etcd", "etcdctl"].map(|name| directory.join(name));
     match missing.iter().find(|program| !program.is_file()) {
         Some(program) => Err(format!(
-            "{PROGRAMS} is set, but there is no {}",
+            "{ETCD_DIR_VAR} is set, but there is no {}",
             program.display()
         )),
         None => Ok(directory),
     }
 }
 
-/// The directory of etcdctl 3.4.
-fn old_etcdctl(programs: &Path) -> Result<PathBuf, String> {
+fn etcdctl_3_4_dir(programs: &Path) -> Result<PathBuf, String> {
     let directory = programs.join("3.4");
     if directory.join("etcdctl").is_file() {
         Ok(directory)
@@ -176,11 +174,11 @@ fn old_etcdctl(programs: &Path) -> Result<PathBuf, String> {
 }
 
 fn seeds() -> Result<Vec<u64>, String> {
-    match std::env::var(SEED).ok().filter(|seed| !seed.is_empty()) {
+    match std::env::var(SEED_VAR).ok().filter(|seed| !seed.is_empty()) {
         Some(seed) => {
             let seed = seed.parse();
             seed.map(|seed| vec![seed])
-                .map_err(|_| format!("{SEED} is not a number"))
+                .map_err(|_| format!("{SEED_VAR} is not a number"))
         }
         None => Ok(vec![1, rand::rng().random_range(2..1_000_000)]),
     }

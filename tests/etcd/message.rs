@@ -14,14 +14,13 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::response::Line;
 
-/// Packages whose calls scripts may name.
+/// The protobuf packages whose methods the test scripts can call.
 const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the built-in descriptors are valid")
 });
 
-/// Finds a method by name, in any service.
 pub(crate) fn method(name: &str) -> Option<MethodDescriptor> {
     POOL.services()
         .filter(|service| PACKAGES.contains(&service.package_name()))
@@ -29,7 +28,6 @@ pub(crate) fn method(name: &str) -> Option<MethodDescriptor> {
         .find(|method| method.name() == name)
 }
 
-/// Parses a message in protobuf's text format.
 pub(crate) fn parse(kind: MessageDescriptor, text: &str) -> Result<DynamicMessage, String> {
     DynamicMessage::parse_text_format(kind, text).map_err(|error| error.to_string())
 }
@@ -112,7 +110,6 @@ fn escape(bytes: &[u8]) -> String {
         match byte {
             b'\\' => text.push_str("\\\\"),
             b' '..=b'~' => text.push(char::from(*byte)),
-            // Writing into a string does not fail.
             _ => drop(write!(text, "\\x{byte:02x}")),
         }
     }
@@ -121,9 +118,9 @@ fn escape(bytes: &[u8]) -> String {
 
 /// A tonic codec for dynamic messages. It holds the descriptor of the response type.
 #[derive(Debug, Clone)]
-pub(crate) struct Dynamic(pub(crate) MessageDescriptor);
+pub(crate) struct DynamicCodec(pub(crate) MessageDescriptor);
 
-impl Codec for Dynamic {
+impl Codec for DynamicCodec {
     type Encode = DynamicMessage;
     type Decode = DynamicMessage;
     type Encoder = Self;
@@ -138,7 +135,7 @@ impl Codec for Dynamic {
     }
 }
 
-impl Encoder for Dynamic {
+impl Encoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 
@@ -149,7 +146,7 @@ impl Encoder for Dynamic {
     }
 }
 
-impl Decoder for Dynamic {
+impl Decoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 

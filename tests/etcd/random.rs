@@ -26,8 +26,8 @@ pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
         rng: StdRng::seed_from_u64(seed),
         error_class: ErrorClass::All,
         revision: 1,
-        compacted: 0,
-        values: 0,
+        compact_revision: 0,
+        value_counter: 0,
     };
     for _ in 0..CALLS {
         let text = generator.call();
@@ -37,9 +37,10 @@ pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
             break;
         }
         generator.revision = comparison.revision().max(1);
-        let is_compaction = text.starts_with("Compact") && comparison.last().get("code").is_none();
+        let is_compaction =
+            text.starts_with("Compact") && comparison.last_etcd_response().get("code").is_none();
         if let Some(revision) = text.strip_prefix("Compact revision: ").filter(|_| is_compaction) {
-            generator.compacted = revision.parse().unwrap_or_default();
+            generator.compact_revision = revision.parse().unwrap_or_default();
         }
     }
     comparison.finish(&format!("seed {seed}")).await
@@ -65,14 +66,11 @@ struct Generator {
     error_class: ErrorClass,
     /// The latest revision that etcd has reported.
     revision: i64,
-    /// The latest compaction revision.
-    compacted: i64,
-    /// A counter for generating distinct values.
-    values: u32,
+    compact_revision: i64,
+    value_counter: u32,
 }
 
 impl Generator {
-    /// Returns true with a probability of `percent` percent.
     fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
@@ -81,7 +79,6 @@ impl Generator {
         choices[self.rng.random_range(0..choices.len())]
     }
 
-    /// Returns whether the current call may provoke this kind of rejection.
     fn may_provoke(&self, error_class: ErrorClass) -> bool {
         self.error_class == error_class || self.error_class == ErrorClass::All
     }
@@ -108,7 +105,7 @@ impl Generator {
             _ => {
                 let revision = self
                     .rng
-                    .random_range((self.compacted - 1).max(1)..=self.revision + 1);
+                    .random_range((self.compact_revision - 1).max(1)..=self.revision + 1);
                 format!("Compact revision: {revision}")
             }
         }
@@ -130,11 +127,11 @@ impl Generator {
     }
 
     fn value(&mut self) -> String {
-        self.values += 1;
+        self.value_counter += 1;
         match self.rng.random_range(0..4) {
             0 => String::new(),
             1 => "same".to_owned(),
-            _ => format!("v{}", self.values),
+            _ => format!("v{}", self.value_counter),
         }
     }
 
@@ -146,7 +143,8 @@ impl Generator {
         let revision = if self.may_provoke(ErrorClass::Revisions) {
             self.some_revision()
         } else {
-            self.rng.random_range(self.compacted.max(1)..=self.revision)
+            self.rng
+                .random_range(self.compact_revision.max(1)..=self.revision)
         };
         format!("revision: {revision}")
     }
@@ -154,7 +152,7 @@ impl Generator {
     /// Returns a revision within or just outside the readable range.
     fn some_revision(&mut self) -> i64 {
         self.rng
-            .random_range((self.compacted - 2).max(0)..=self.revision + 1)
+            .random_range((self.compact_revision - 2).max(0)..=self.revision + 1)
     }
 
     fn range(&mut self) -> String {

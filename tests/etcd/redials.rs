@@ -1,5 +1,5 @@
 //! Tests early lease revocation (`--lease-orphan-grace`, which revokes a lease soon after its keepalive
-//! connection breaks) on a live Go client. The grace period is the one from the Milvus guide.
+//! connection breaks) on a live Go client. The grace period is the one recommended for Milvus.
 //!
 //! The client survives one failed redial. If it stays away for longer, its lease is revoked and it keeps
 //! running unaware: until its next renewal if it can reconnect, and for a whole TTL after its last renewal if
@@ -14,16 +14,16 @@ use quorate_testkit::proxy::Proxy;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::resets::{Language, LeaseHolder, leases, remaining_ttl};
-use crate::servers::{LONG, plan, start_quorate};
+use crate::servers::{LONG_TIMEOUT, plan, start_quorate};
 
 const GRACE: Duration = Duration::from_millis(1_500);
 const TTL_S: u8 = 18;
 const TTL: Duration = Duration::from_secs(TTL_S as u64);
-/// A lease is bound to its keepalive stream after one second.
+/// Early revocation applies only once a keepalive stream has been open for a second. This waits longer.
 const BIND_TIME: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// An etcdctl process that keeps a lease alive, through a proxy that poses as its host.
+/// An etcdctl process that keeps a lease alive, through a TCP proxy with its own source IP address.
 struct Holder {
     server: String,
     lease: i64,
@@ -66,7 +66,7 @@ impl Holder {
         self.proxy.reset();
         until("the lease is revoked", async || !self.has_lease().await).await;
         assert!(broke.elapsed() >= GRACE, "revoked after {:?}", broke.elapsed());
-        assert!(self.process.is_running(), "the holder cannot know yet");
+        assert!(self.process.is_running(), "etcdctl exited too early");
     }
 
     /// Waits until etcdctl finds that its lease has ended. Returns the time since the first renewal.
@@ -79,10 +79,10 @@ impl Holder {
 async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let polling = async {
         while !is_done().await {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(LONG, polling).await.expect(what);
+    timeout(LONG_TIMEOUT, polling).await.expect(what);
 }
 
 async fn survives_one_failed_redial(mut holder: Holder) {

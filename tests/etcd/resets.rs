@@ -2,10 +2,10 @@
 //! This policy must spare live clients whose connections are reset. That is tested with etcd's Go client and
 //! with the `etcd-client` crate.
 //!
-//! Each holder keeps one lease alive through its own proxy, which poses as a separate host. The proxies reset
-//! their connections in turn, a hundred times in all, and no lease may be lost. Then one holder is killed,
-//! and its lease must be revoked early, which proves that the policy was active. etcd has no such policy to
-//! compare with.
+//! Each holder keeps one lease alive through its own proxy, which has its own source IP address. The proxies
+//! reset their connections in turn, a hundred times in all, and no lease may be lost. Then one holder is
+//! killed, and its lease must be revoked early, which proves that the policy was active. etcd has no such
+//! policy to compare with.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -21,13 +21,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::servers::{LONG, plan, start_quorate};
+use crate::servers::{LONG_TIMEOUT, plan, start_quorate};
 
 const HOLDERS: u8 = 10;
 const ROUNDS: usize = 10;
 /// Long enough for a client to reconnect and renew its lease (etcd's clients do so after a third of the TTL),
-/// and for the lease to be bound to the new connection.
-const ROUND: Duration = Duration::from_secs(5);
+/// and for the server to associate the lease with the new connection.
+const ROUND_DURATION: Duration = Duration::from_secs(5);
 /// Holders request this TTL, and `--lease-ttl-max-s` caps it at `TTL_S`.
 const REQUESTED_TTL_S: i64 = 60;
 const TTL_S: u64 = 10;
@@ -145,18 +145,18 @@ pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), Strin
         let holder = language.start_holder(programs, proxy.address(), lease)?;
         holders.push((lease, proxy, holder));
     }
-    sleep(ROUND).await;
+    sleep(ROUND_DURATION).await;
     for round in 0..ROUNDS {
         for (lease, proxy, holder) in &mut holders {
             proxy.reset();
-            sleep(ROUND / u32::from(HOLDERS)).await;
+            sleep(ROUND_DURATION / u32::from(HOLDERS)).await;
             if !holder.is_running() {
-                return Err(format!("round {round}: the holder of lease {lease} gave up"));
+                return Err(format!("round {round}: the holder of lease {lease} exited"));
             }
         }
     }
     // Wait longer than the grace period, so that any wrongly orphaned lease has been revoked.
-    sleep(ROUND).await;
+    sleep(ROUND_DURATION).await;
     for (lease, _, holder) in &mut holders {
         if remaining_ttl(&seeds[0], *lease).await? < 0 || !holder.is_running() {
             return Err(format!("lease {lease} is lost, although its holder is running"));
@@ -171,7 +171,7 @@ pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), Strin
         }
         Ok::<_, String>(())
     };
-    timeout(LONG, gone)
+    timeout(LONG_TIMEOUT, gone)
         .await
         .map_err(|_| "a lease outlives its holder".to_owned())??;
     println!(

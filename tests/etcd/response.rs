@@ -34,14 +34,13 @@ const SERVER_SPECIFIC_FIELDS: &[&str] = &[
     "etcdserver",
     "blob",
 ];
-/// Fields that are specific to each entry of a member list.
+/// Fields that differ between the members in a member list.
 const MEMBER_FIELDS: &[&str] = &["ID", "id", "name", "peerURLs", "clientURLs"];
 /// Repeated fields with one entry for each member. Their lengths vary, but their masked entries are equal.
-const PER_MEMBER: &[&str] = &["members[", "peerURLs[", "clientURLs["];
+const PER_MEMBER_LISTS: &[&str] = &["members[", "peerURLs[", "clientURLs["];
 /// The most seconds that may have passed since a lease was granted or renewed.
 const ELAPSED_S_MAX: i64 = 30;
-/// Longer values are truncated when printed.
-const PRINTED_MAX: usize = 300;
+const PRINTED_BYTES_MAX: usize = 300;
 
 /// One field of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +71,7 @@ impl Line {
 
     fn print(&self, sign: char) -> String {
         let Self { path, value } = self;
-        let mut end = value.len().min(PRINTED_MAX);
+        let mut end = value.len().min(PRINTED_BYTES_MAX);
         while !value.is_char_boundary(end) {
             end -= 1;
         }
@@ -83,12 +82,10 @@ impl Line {
     }
 }
 
-/// The flattened response to one call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Response(Vec<Line>);
 
 impl Response {
-    /// Returns whether the response has `value` at `path`.
     pub(crate) fn has(&self, path: &str, value: &str) -> bool {
         self.0.iter().any(|line| line.path == path && line.value == value)
     }
@@ -127,9 +124,9 @@ impl Response {
         Some(&line.value)
     }
 
-    /// Replaces numbers that the server chose with the script's names for them.
+    /// Replaces the lease and member ids that the server chose with the test script's variable names.
     pub(crate) fn replace_ids(&mut self, names: &BTreeMap<String, i128>) {
-        // Quorate's member ids are small enough to occur in any value. They are masked anyway.
+        // Quorate's member ids are small enough to occur in any value. Skip them; `masked` hides them.
         for (name, number) in names.iter().filter(|(_, number)| number.abs() >= 1_000) {
             for form in [number.to_string(), format!("{number:x}")] {
                 self.replace(&form, &format!("${name}"));
@@ -137,7 +134,6 @@ impl Response {
         }
     }
 
-    /// Masks the fields that identify the responding member.
     pub(crate) fn mask_responder(mut self) -> Self {
         for line in &mut self.0 {
             if RESPONDER_FIELDS.contains(&line.field()) {
@@ -161,7 +157,7 @@ impl Response {
         }
         mask_remaining_ttl(&mut lines);
         sort_lease_keys(&mut lines);
-        let mut lines = PER_MEMBER
+        let mut lines = PER_MEMBER_LISTS
             .iter()
             .fold(lines, |lines, list| collapse_repeats(lines, list));
         unstarted_members_last(&mut lines);

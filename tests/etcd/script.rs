@@ -1,4 +1,4 @@
-//! The script language of the differential tests, with one file for each area.
+//! The script language of the differential tests, with one file for each area of the etcd API.
 //!
 //! A file is parsed completely before it runs, and errors give the line number. The module `comparison`
 //! executes scripts.
@@ -96,9 +96,9 @@ pub(crate) struct Call {
 /// Which replicas a call goes to, and how often.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallMode {
-    /// To the next replica.
+    /// Once, to the next replica in round-robin order.
     Once,
-    /// To every replica. The responses must be equal once the responder is masked.
+    /// To every replica. The responses must be equal apart from the ids and term in their headers.
     Every,
     /// To the next replica, repeatedly, until the call finds no key.
     UntilGone,
@@ -115,7 +115,6 @@ impl Step {
     }
 }
 
-/// Reads and parses an area's script.
 pub(crate) fn load(area: &str) -> Result<Vec<Step>, String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("etcd/scripts")
@@ -147,7 +146,6 @@ fn parse(script: &str) -> Result<Vec<Step>, String> {
     steps.into_iter().map(read).collect()
 }
 
-/// Parses one generated step.
 pub(crate) fn parse_step(text: &str) -> Result<Step, String> {
     step(0, text, String::new()).map_err(|why| format!("{why}: {text}"))
 }
@@ -268,7 +266,7 @@ fn split_arguments(text: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// Expands `$times(3)[x]`, and the names of numbers that a server chose.
+/// Expands `$times(3)[x]`, and the variables that `let` steps saved.
 pub(crate) fn expand(text: &str, names: &BTreeMap<String, i128>) -> Result<String, String> {
     const TIMES: &str = "$times(";
     let mut expanded = String::new();

@@ -18,17 +18,16 @@ use crate::message;
 use crate::proxy::Proxy;
 
 /// A timeout that expires only if a test hangs.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
-/// The interval between polls of a server that is not ready yet.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Another process may take etcd's ports after they were chosen, so starting it is retried.
-const ATTEMPTS: usize = 3;
+const START_ATTEMPTS: usize = 3;
 
 /// If this variable is `1`, a second etcd replaces Quorate. A script that fails then is faulty.
-const TWICE: &str = "QUORATE_ETCD_TWICE";
+const ETCD_TWICE_VAR: &str = "QUORATE_ETCD_TWICE";
 
 pub(crate) fn compares_etcd_with_itself() -> bool {
-    std::env::var_os(TWICE).is_some_and(|value| value == "1")
+    std::env::var_os(ETCD_TWICE_VAR).is_some_and(|value| value == "1")
 }
 
 /// How clients reach Quorate.
@@ -74,7 +73,6 @@ impl Servers {
         })
     }
 
-    /// Puts a proxy in front of the replicas.
     pub(crate) async fn add_proxy(&mut self) {
         if let Other::Quorate(cluster) = &self.other {
             self.proxy = Some(Proxy::start(&cluster.seeds()).await);
@@ -104,7 +102,10 @@ pub(crate) fn plan(directory: &Path) -> Plan {
 /// Starts a cluster, and waits until every replica serves the etcd API.
 pub(crate) async fn start_quorate(plan: Plan) -> Result<Cluster, String> {
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
-    cluster.ready(LONG).await.map_err(|error| error.to_string())?;
+    cluster
+        .ready(LONG_TIMEOUT)
+        .await
+        .map_err(|error| error.to_string())?;
     for seed in cluster.seeds() {
         // The etcd API becomes ready shortly after the cluster does.
         wait_until_serving(&seed, || true).await?;
@@ -112,7 +113,6 @@ pub(crate) async fn start_quorate(plan: Plan) -> Result<Cluster, String> {
     Ok(cluster)
 }
 
-/// A single-member etcd cluster.
 struct Etcd {
     process: Child,
     address: String,
@@ -121,7 +121,7 @@ struct Etcd {
 impl Etcd {
     async fn start(programs: &Path, directory: PathBuf) -> Result<Self, String> {
         let mut why = String::new();
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..START_ATTEMPTS {
             let mut etcd = Self::spawn(programs, &directory.join(attempt.to_string()))?;
             let (process, address) = (&mut etcd.process, &etcd.address);
             match wait_until_serving(address, || matches!(process.try_wait(), Ok(None))).await {
@@ -143,7 +143,7 @@ impl Etcd {
         let program: PathBuf = programs.join("etcd");
         std::fs::create_dir_all(directory).map_err(failed)?;
         let log = File::create(directory.join("log")).map_err(failed)?;
-        // etcd dies with this thread, however the thread ends.
+        // `setpriv --pdeathsig` kills etcd when this thread ends, even if the test crashes.
         let process = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program)
@@ -194,7 +194,7 @@ async fn wait_until_serving(address: &str, mut is_alive: impl FnMut() -> bool) -
             }
         }
     };
-    match timeout(LONG, polling).await {
+    match timeout(LONG_TIMEOUT, polling).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(format!("the server at {address} exited")),
         Err(_) => Err(format!("timed out waiting for {address}")),

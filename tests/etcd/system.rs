@@ -1,5 +1,4 @@
-//! One of the two compared systems, as a script sees it: its endpoints, open streams and the ids that it
-//! chose.
+//! Runs the steps of a test script against one system (etcd or Quorate), and tracks its streams and ids.
 //!
 //! Steps rotate through the endpoints. A serializable read goes to the previous step's endpoint, because its
 //! result at any other would depend on timing. The module `comparison` compares the two systems.

@@ -1,4 +1,4 @@
-//! etcdctl over TLS. This release of etcdctl supports only TLS 1.2.
+//! Tests etcdctl over TLS. The etcdctl under test supports only TLS 1.2.
 //!
 //! Every replica must serve a client with a certificate from the client CA, and reject a client without one.
 //! There is no comparison with etcd.
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::etcdctl::Etcdctl;
 use crate::response::Response;
-use crate::servers::{LONG, POLL_INTERVAL, plan};
+use crate::servers::{LONG_TIMEOUT, POLL_INTERVAL, plan};
 
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let directory = tempfile::Builder::new().prefix("quorate-tls-").tempdir();
@@ -41,7 +41,7 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
             .await
             .has("stdout", "OK")
         {
-            if begun.elapsed() > LONG {
+            if begun.elapsed() > LONG_TIMEOUT {
                 return Err(format!("{seed} accepts no put over TLS"));
             }
             sleep(POLL_INTERVAL).await;

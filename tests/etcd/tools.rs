@@ -15,13 +15,13 @@ use crate::servers::{POLL_INTERVAL, Servers};
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
     let (etcd, quorate) = (&servers.etcd()[0], &servers.other()[0]);
-    mirror(programs, etcd, quorate, "to_quorate").await?;
-    mirror(programs, quorate, etcd, "to_etcd").await?;
-    backup(&Etcdctl::new(programs, quorate)).await
+    check_mirror(programs, etcd, quorate, "to_quorate").await?;
+    check_mirror(programs, quorate, etcd, "to_etcd").await?;
+    check_backup(&Etcdctl::new(programs, quorate)).await
 }
 
 /// Checks that a mirror copies both the existing keys and later changes.
-async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
+async fn check_mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
     let (source, copy) = (Etcdctl::new(programs, from), Etcdctl::new(programs, to));
     for line in [format!("put {name}/stays 1"), format!("put {name}/goes 2")] {
         call(&source, &line).await?;
@@ -42,7 +42,6 @@ async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(),
     }
 }
 
-/// Waits until the source and the copy have the same keys and values.
 async fn wait_until_equal(source: &Etcdctl, copy: &Etcdctl) -> Result<(), String> {
     const ALL: &str = "get --from-key !";
     let want = call(source, ALL).await?.print();
@@ -52,7 +51,7 @@ async fn wait_until_equal(source: &Etcdctl, copy: &Etcdctl) -> Result<(), String
     Ok(())
 }
 
-async fn backup(quorate: &Etcdctl) -> Result<(), String> {
+async fn check_backup(quorate: &Etcdctl) -> Result<(), String> {
     let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
     let file = directory.path().join("backup");
     let save = ["snapshot", "save", &file.to_string_lossy()].map(str::to_owned);

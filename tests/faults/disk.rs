@@ -43,7 +43,7 @@ fn full_disk(choose: impl Fn(&TestGroup, usize) -> usize + Sync) {
         let log = group.processes()[full].log();
         let last = log.lines().last().unwrap_or_default();
         println!("last log line: {last}");
-        assert_eq!(code, Some(4), "stopped by a fault; last log line: {last}");
+        assert_eq!(code, Some(4), "expected exit code 4 (fatal fault); log: {last}");
         assert!(
             last.starts_with("quorate: ") && last.to_lowercase().contains("space"),
             "{last}"
@@ -106,7 +106,7 @@ fn killed_while_its_disk_hangs() {
         let new = group.replaced(old, &group.others(&[old])).await;
         let change = group.status(new, LONG).await.unwrap().last_leader_change;
         // The blocked thread keeps the sockets open, so only the failure detector can notice. The phase
-        // "witnessed" means that a majority confirmed the suspicion.
+        // "witnessed" means that a majority confirmed that the leader is unresponsive.
         let change = change.unwrap();
         assert_eq!(change.reason(), v1::LeaderChangeReason::Timeout);
         assert!(change.phases.iter().any(|phase| phase.name == "witnessed"));

@@ -77,7 +77,7 @@ async fn wait_until_linked(group: &TestGroup, host: usize, to: usize) {
         .await;
 }
 
-/// Breaks the link from `one` to `other`, and refuses new ones.
+/// Returns a firewall rule that resets the liveness link from `one` to `other`, and refuses new ones.
 fn refuse(one: usize, other: usize) -> Rule {
     Rule::refuse(Host(one), Host(other), Ports::To(LIVENESS_PORT))
 }

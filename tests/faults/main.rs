@@ -25,8 +25,8 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Run one test at a time, because they depend on timing and the machine may be small.
     arguments.test_threads = Some(1);
-    let no_network = quorate_testkit::netns::unavailable();
-    let no_devices = no_network.clone().or_else(device::skip_reason);
+    let no_netns = quorate_testkit::netns::unavailable();
+    let no_loop_devices = no_netns.clone().or_else(device::skip_reason);
     let in_networks = [
         partition::TESTS,
         proxy::TESTS,
@@ -36,17 +36,16 @@ fn main() -> ExitCode {
         virtual_ip::TESTS,
     ]
     .concat();
-    let mut trials = trials(&in_networks, "root, `ip`, `iptables` and `nsenter`", no_network);
+    let mut trials = trials(&in_networks, "root, `ip`, `iptables` and `nsenter`", no_netns);
     trials.extend(self::trials(
         disk::ON_DEVICES,
         "root, network namespaces, and ext4 on loop devices",
-        no_devices,
+        no_loop_devices,
     ));
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// Creates trials for `tests`, which require `needs`. `unavailable` is the reason why they cannot run, if
-/// any.
+/// Creates trials for `tests`. `needs` lists their prerequisites, and `unavailable` says which is missing.
 fn trials(tests: &[Test], needs: &str, unavailable: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &unavailable {

@@ -16,7 +16,10 @@ pub(crate) const TESTS: &[Test] = &[
         "a_leader_in_the_minority_is_replaced_and_serves_no_call",
         leader_in_the_minority,
     ),
-    ("a_leader_in_the_minority_of_five", leader_in_the_minority_of_five),
+    (
+        "a_leader_in_a_minority_of_two_is_replaced",
+        leader_in_the_minority_of_five,
+    ),
     (
         "a_leader_in_the_majority_keeps_leading_and_is_not_deposed_after_healing",
         leader_in_the_majority,
@@ -32,7 +35,7 @@ pub(crate) const TESTS: &[Test] = &[
         follower_cannot_receive,
     ),
     ("a_leader_with_one_link_left_keeps_leading", one_link_left),
-    ("partitions_in_a_row", partitions_in_a_row),
+    ("each_newly_isolated_leader_is_replaced", partitions_in_a_row),
 ];
 
 /// Checks that a replica serves no read and acknowledges no write. It is called directly, without redirects
@@ -100,7 +103,8 @@ fn leader_in_the_majority() {
         let leader_term = group.leader_term(leader).await;
         group.network().isolate(isolated).unwrap();
         load.progress(100, LONG).await.unwrap();
-        // Wait long enough for the isolated replica to have requested votes many times.
+        // Wait until the isolated replica has lost its crash detection links, and then long enough for it to
+        // have requested votes many times.
         let has_no_links = |status: &v1::StatusResponse| status.peers.iter().all(|peer| !peer.linked);
         group
             .until(isolated, "the isolated replica has lost its links", has_no_links)

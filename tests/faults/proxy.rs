@@ -23,7 +23,7 @@ fn cut_off() {
         let proxy = Proxy::start(&group.seeds()).await;
         let traffic = Traffic::start(&proxy).await;
         for (from_peers, from_clients) in [(true, false), (false, true), (true, true), (true, false)] {
-            // `replica(n)` waits until the proxy's backend is a node other than `n`, and returns its id.
+            // Node ids start at 1, so this returns the current backend of the proxy.
             let node = proxy.replica_other_than(0).await;
             let host = group.host(NodeId(node));
             if from_peers {

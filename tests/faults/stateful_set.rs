@@ -16,9 +16,9 @@ use crate::Test;
 use crate::support::{LONG, on_stopped_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("a_stateful_set_whose_third_pod_comes_late", third_pod_comes_late),
+    ("cluster_forms_only_with_the_third_pod", third_pod_comes_late),
     (
-        "a_stateful_set_whose_pods_are_wiped_moved_and_killed",
+        "the_cluster_survives_wiped_moved_and_killed_pods",
         wiped_moved_and_killed,
     ),
 ];

@@ -16,7 +16,7 @@ use tonic_health::pb::health_client::HealthClient;
 /// A timeout that expires only if a test hangs.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
-/// A stall this long may cause an election: the election timeout of the `lan` profile is at least 80 ms.
+/// A machine stall this long may cause an election: the `lan` profile's election timeout is at least 80 ms.
 const STALL: Duration = Duration::from_millis(60);
 
 /// The default settings of these tests, with short timeouts so that silent failures are detected soon.
@@ -110,10 +110,10 @@ impl TestGroup {
         }
     }
 
-    /// Waits until the status of the replica on `host` satisfies `wanted`.
-    pub(crate) async fn until(&self, host: usize, what: &str, wanted: impl Fn(&v1::StatusResponse) -> bool) {
+    /// Waits until the status of the replica on `host` satisfies `is_met`.
+    pub(crate) async fn until(&self, host: usize, what: &str, is_met: impl Fn(&v1::StatusResponse) -> bool) {
         let polling = async {
-            while !wanted(&self.status(host, LONG).await.unwrap()) {
+            while !is_met(&self.status(host, LONG).await.unwrap()) {
                 sleep(Duration::from_millis(10)).await;
             }
         };
@@ -122,13 +122,13 @@ impl TestGroup {
             .unwrap_or_else(|_| panic!("waited too long until {what}"));
     }
 
-    /// Waits until the gRPC health check on `host` returns `wanted`.
-    pub(crate) async fn until_health(&self, host: usize, wanted: ServingStatus) {
+    /// Waits until the gRPC health check on `host` returns `expected`.
+    pub(crate) async fn until_health(&self, host: usize, expected: ServingStatus) {
         let mut health = HealthClient::new(self.channel(host));
         let polling = async {
             loop {
                 let response = health.check(HealthCheckRequest::default()).await;
-                if response.is_ok_and(|response| response.get_ref().status() == wanted) {
+                if response.is_ok_and(|response| response.get_ref().status() == expected) {
                     return;
                 }
                 sleep(Duration::from_millis(10)).await;
@@ -136,7 +136,7 @@ impl TestGroup {
         };
         timeout(LONG, polling)
             .await
-            .unwrap_or_else(|_| panic!("waited too long until replica {host} is {wanted:?}"));
+            .unwrap_or_else(|_| panic!("waited too long until replica {host} is {expected:?}"));
     }
 
     /// Returns a plain channel to one replica, without failover.

@@ -1,5 +1,6 @@
-//! Tests `quorate run` with virtual IP addresses. Hosts 0 and 1 compete for the role that owns them, and the
-//! test is a client on their network.
+//! Tests `quorate run` with virtual IP addresses. Like keepalived, that command (the supervisor) competes for
+//! a role (a leased lock), and adds the addresses to its host while it holds the role. Its watchdog child
+//! process removes them if it hangs. Hosts 0 and 1 compete, and the test is a client on their network.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,12 +21,12 @@ pub(crate) const TESTS: &[Test] = &[
     ),
     ("virtual_ips_expire_without_a_supervisor_and_a_watchdog", expire),
     ("virtual_ips_are_checked_and_cleaned_up_at_the_start", start_up),
-    ("virtual_ips_follow_the_carrier", follow_the_carrier),
+    ("virtual_ips_move_on_carrier_loss", move_on_carrier_loss),
     (
-        "virtual_ips_leave_the_rest_of_the_network_alone",
-        leave_the_rest_alone,
+        "removing_a_virtual_ip_keeps_other_addresses_and_routes",
+        removal_keeps_other_addresses,
     ),
-    ("virtual_ips_are_restored_with_the_routes_of_the_hook", restore),
+    ("deleted_virtual_ip_is_restored_and_its_hook_reruns", restore),
 ];
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate-under-test");
@@ -43,7 +44,7 @@ impl Candidate {
         Self::with(group, host, &flags, &[])
     }
 
-    fn with(group: &TestGroup, host: usize, flags: &str, more: &[&str]) -> Self {
+    fn with(group: &TestGroup, host: usize, flags: &str, extra_args: &[&str]) -> Self {
         let arguments = format!(
             "run --name host{host} --seeds {} {flags}",
             group.seeds().join(",")
@@ -52,7 +53,7 @@ impl Candidate {
             on_host(group, host)
                 .arg(QUORATE)
                 .args(arguments.split(' '))
-                .args(more)
+                .args(extra_args)
                 .spawn()
                 .unwrap(),
         )
@@ -160,7 +161,7 @@ fn move_and_announce() {
         );
         holder.signal(Signal::TERM);
         wait_for_move(group, 0, 1);
-        // The client sends nothing, so only an announcement can update its cache.
+        // The client sends nothing, so only an announcement can update its neighbour (ARP) cache.
         let link = ip(group, 1, "-brief link show eth0");
         let mac = link.split_whitespace().nth(2).unwrap();
         for vip in VIPS {
@@ -261,7 +262,7 @@ fn eth1_has(group: &TestGroup, host: usize, address: &str) -> bool {
     ip(group, host, "address show dev eth1").contains(&format!(" {address}/"))
 }
 
-fn follow_the_carrier() {
+fn move_on_carrier_loss() {
     on_group(plan(), async |group| {
         let flags = "--role vip --vip 192.0.2.10/24 --interface eth1 --preempt --preempt-delay 0s";
         let _candidates = [(0, "110"), (1, "100")].map(|(host, priority)| {
@@ -285,7 +286,7 @@ fn follow_the_carrier() {
     });
 }
 
-fn leave_the_rest_alone() {
+fn removal_keeps_other_addresses() {
     on_group(plan(), async |group| {
         add_second_interface(group, 0);
         output(on_host(group, 0).args([
@@ -299,15 +300,15 @@ fn leave_the_rest_alone() {
             "--role a --vip 192.0.2.10/24 --vip fd78::1/64 --interface eth1",
             &[],
         );
-        wait_until("the first role is held", || eth1_has(group, 0, "fd78::1"));
+        wait_until("role a is held", || eth1_has(group, 0, "fd78::1"));
         let _second = Candidate::with(group, 0, "--role b --vip fd78::2/64 --interface eth1", &[]);
-        wait_until("the second role is held", || eth1_has(group, 0, "fd78::2"));
+        wait_until("role b is held", || eth1_has(group, 0, "fd78::2"));
         assert!(!ip(group, 0, "address show dev eth1").contains("noprefixroute"));
 
         // The host's own address is added after the virtual IP, so Linux treats it as a secondary address.
         ip(group, 0, "address add 192.0.2.1/24 dev eth1");
         first.signal(Signal::TERM);
-        wait_until("the first role is gone", || {
+        wait_until("role a is released", || {
             !eth1_has(group, 0, "192.0.2.10") && !eth1_has(group, 0, "fd78::1")
         });
         assert!(eth1_has(group, 0, "192.0.2.1"));

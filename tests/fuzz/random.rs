@@ -1,9 +1,8 @@
-//! Every fuzz target runs on some random input.
+//! A smoke test that runs every fuzz target on a few random inputs.
 
 use quorate_fuzz::TARGETS;
 use rand::{RngExt, SeedableRng};
 
-/// The number of random inputs for each target, enough to show that it still runs.
 const INPUTS_PER_TARGET: usize = 20;
 
 #[test]
@@ -14,7 +13,7 @@ fn every_target_takes_random_bytes() {
         for _ in 0..INPUTS_PER_TARGET {
             let length = random.random_range(0..600);
             let mut bytes: Vec<u8> = (0..length).map(|_| random.random()).collect();
-            // Zero some high bytes of length prefixes, so that the input splits into several pieces.
+            // Targets split their input at two-byte length prefixes. Zero some bytes to get short lengths.
             for high in bytes.iter_mut().skip(1).step_by(40) {
                 *high = 0;
             }

@@ -195,9 +195,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
 /// The crates with a stable API. What they re-export is part of it.
 const RELEASED: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
 /// Crates that the pure (deterministic, I/O-free) crates must not depend on, even indirectly.
-const PURE_NEVER: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
-/// Crates that the `quorate` library must not depend on.
-const LIBRARY_NEVER: &[&str] = &["clap", "crossterm"];
+const BANNED_IN_PURE_CRATES: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
+const BANNED_IN_LIBRARY: &[&str] = &["clap", "crossterm"];
 /// External crates that only the listed workspace crates may depend on directly.
 const RESTRICTED: &[(&str, &[&str])] = &[
     ("sled", &["quorate-store"]),
@@ -211,11 +210,11 @@ const RESTRICTED: &[(&str, &[&str])] = &[
 ];
 
 struct Workspace {
-    /// Our packages: name to the names of all normal dependencies.
+    /// The names of each workspace package's normal dependencies, by package name.
     direct_deps: BTreeMap<String, BTreeSet<String>>,
     /// The package name and the root file of each of our libraries and binaries.
     roots: Vec<(String, PathBuf)>,
-    /// Every package: id to name, and id to the ids of its normal dependencies.
+    /// `names` maps each package id to its name, and `edges` to the ids of its normal dependencies.
     names: BTreeMap<String, String>,
     edges: BTreeMap<String, BTreeSet<String>>,
 }
@@ -315,7 +314,7 @@ impl Workspace {
 }
 
 #[test]
-fn crates_import_only_what_they_may() {
+fn crates_have_only_allowed_dependencies() {
     let workspace = workspace();
     let rules: BTreeMap<&str, &[&str]> = MAY_IMPORT.iter().copied().collect();
     for (name, dependencies) in &workspace.direct_deps {
@@ -326,8 +325,8 @@ fn crates_import_only_what_they_may() {
             .iter()
             .filter(|dependency| workspace.direct_deps.contains_key(*dependency))
         {
-            let may = allowed.contains(&"*") || allowed.contains(&dependency.as_str());
-            assert!(may, "{name} must not depend on {dependency}");
+            let is_allowed = allowed.contains(&"*") || allowed.contains(&dependency.as_str());
+            assert!(is_allowed, "{name} must not depend on {dependency}");
         }
     }
     for (name, _) in MAY_IMPORT {
@@ -377,16 +376,16 @@ fn no_re_export_gets_around_the_rules() {
 #[test]
 fn machine_and_planner_are_pure_and_the_library_has_no_command_line() {
     let workspace = workspace();
-    for (package, never) in [
-        ("quorate-state", PURE_NEVER),
-        ("quorate-kv", PURE_NEVER),
-        ("quorate-coordinator", PURE_NEVER),
-        ("quorate-machine", PURE_NEVER),
-        ("quorate-planner", PURE_NEVER),
-        ("quorate", LIBRARY_NEVER),
+    for (package, banned_crates) in [
+        ("quorate-state", BANNED_IN_PURE_CRATES),
+        ("quorate-kv", BANNED_IN_PURE_CRATES),
+        ("quorate-coordinator", BANNED_IN_PURE_CRATES),
+        ("quorate-machine", BANNED_IN_PURE_CRATES),
+        ("quorate-planner", BANNED_IN_PURE_CRATES),
+        ("quorate", BANNED_IN_LIBRARY),
     ] {
         let reached = workspace.all_dependencies(package);
-        for banned in never {
+        for banned in banned_crates {
             assert!(!reached.contains(banned), "{package} depends on {banned}");
         }
     }

@@ -30,10 +30,10 @@ pub(crate) fn import_graphs(root: &Path) -> BTreeMap<Segments, Siblings> {
                 .insert(name.clone());
         }
         for path in &module.paths {
-            // Inline modules are part of their file.
             let Some(imported) = resolve(&modules, importer, path) else {
                 continue;
             };
+            // Ignore imports within one file, such as those of an inline module.
             if modules[&imported].file == module.file {
                 continue;
             }

@@ -48,7 +48,6 @@ fn the_layers_of_replica_import_only_downward() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// The Rust files in `directory` and below it that use openraft.
 fn users_of_openraft(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).expect("a directory") {

@@ -1,6 +1,6 @@
 //! A crate may read only files below its own directory at build time, because `cargo package` includes no
-//! others. A symbolic link brings in a file from elsewhere. The `install` stage of tests/full builds the real
-//! packages.
+//! others. A file from elsewhere must be symlinked into the crate. The `install` stage of tests/full builds
+//! the real packages.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};

@@ -24,7 +24,6 @@ pub(crate) struct Module {
     pub(crate) exports: Vec<Segments>,
 }
 
-/// Reads the crate whose root file is `root`.
 pub(crate) fn read_crate(root: &Path) -> BTreeMap<Segments, Module> {
     let mut scan = Scan::default();
     scan.file(root, &[]);

@@ -17,17 +17,15 @@ use super::config::RunConfig;
 use super::faults::{ExitReason, FaultInjector, Target, Targets};
 use super::invariants::{audit, check_all_assigned};
 use super::load::{self, CLIENTS, ClientContext, READERS, WORKER_HOSTS};
-use super::network::{Rules, SimNetwork, listed};
+use super::network::{Rules, SimNetwork, member_config};
 use super::oracle::{Oracle, Results};
 use super::phases::{self, now};
 use super::report::{self, Stats};
 use super::wall_clock::{EPOCH, SimClock};
 
 const NAMES: [&str; 5] = ["r0", "r1", "r2", "r3", "r4"];
-/// The interval between checks of a replica's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The interval between full audits of a replica's state.
-const AUDIT_EVERY: Duration = Duration::from_secs(5);
+const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 /// Fewer acknowledged writes than this mean that the run tested nothing.
 const ACKNOWLEDGED_MIN: u64 = 200;
 /// Fewer faults than this also mean that the run tested too little.
@@ -40,7 +38,7 @@ pub(crate) struct Report {
     pub(crate) violations: Vec<String>,
 }
 
-/// Everything needed to start or restart one replica.
+/// Everything needed to start or restart one replica. The `oracle` collects the trace and the violations.
 #[derive(Clone)]
 struct Host {
     name: &'static str,
@@ -61,7 +59,7 @@ impl Host {
             .replicas(
                 NAMES[..self.config.replicas]
                     .iter()
-                    .map(|host| listed(host, host)),
+                    .map(|host| member_config(host, host)),
             )
             .store(Arc::new(store))
             .network(Arc::new(SimNetwork {
@@ -83,37 +81,37 @@ impl Host {
                 } else {
                     self.oracle.violation(what);
                 }
-                return self.end(ExitReason::DiskFailed).await;
+                return self.report_exit(ExitReason::DiskFailed).await;
             }
         };
         let mut stop = self.stop.clone();
         tokio::select! {
-            () = self.watch(&coordinator) => {}
+            () = self.observe(&coordinator) => {}
             () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.config.has_large_values => {}
             fault = coordinator.fault() => {
                 let what = format!("{} stopped by a fault: {}", self.name, chain(&*fault));
                 let exit_reason = match &*fault {
                     // Any part of the replica may be the first to hit the disk error.
                     _ if self.disk.fails_writes() => ExitReason::DiskFailed,
-                    Fault::Removed { .. } if self.config.changes_members => ExitReason::Removed,
+                    Fault::Removed { .. } if self.config.changes_members => ExitReason::RemovedFromCluster,
                     _ => {
                         self.oracle.violation(what);
                         return std::future::pending().await;
                     }
                 };
                 self.oracle.note(now(), &what);
-                return self.end(exit_reason).await;
+                return self.report_exit(exit_reason).await;
             }
             _ = stop.wait_for(|stop| *stop) => {}
         }
         coordinator.shutdown().await;
         self.oracle.note(now(), &format!("{} has stopped", self.name));
-        self.rules.process(turmoil::lookup(self.name), false);
+        self.rules.set_running(turmoil::lookup(self.name), false);
         Ok(())
     }
 
-    /// Reports an unnecessary election. If a run breaks only liveness links, only a transfer may replace a
-    /// leader.
+    /// Reports an unnecessary election. If a run breaks only liveness (crash detection) links, the leader
+    /// stays reachable, so only a leadership transfer may replace it.
     fn check_election_was_needed(&self, coordinator: &Coordinator) {
         let change = coordinator.replica().status().last_change;
         let is_needless = |change: &LeaderChange| match change.reason {
@@ -130,13 +128,13 @@ impl Host {
     }
 
     /// Records that the replica has exited by itself, and waits for the fault injector to handle that.
-    async fn end(&self, exit_reason: ExitReason) -> turmoil::Result {
+    async fn report_exit(&self, exit_reason: ExitReason) -> turmoil::Result {
         *self.exit_reason.lock().unwrap_or_else(PoisonError::into_inner) = Some(exit_reason);
         std::future::pending().await
     }
 
     /// Reports the replica's leadership and state to the oracle, forever.
-    async fn watch(&self, coordinator: &Coordinator) {
+    async fn observe(&self, coordinator: &Coordinator) {
         let replica = coordinator.replica();
         let leadership = replica.leadership();
         let mut last_seen = None;
@@ -145,7 +143,7 @@ impl Host {
         loop {
             let seen = leadership.borrow().clone();
             if seen.serving {
-                self.oracle.serves(self.name, seen.term.0);
+                self.oracle.record_leader(self.name, seen.term.0);
             }
             if last_seen.as_ref() != Some(&seen) {
                 let leader = seen
@@ -176,7 +174,7 @@ impl Host {
             {
                 self.oracle.applied(self.name, index.0, state.image.digest());
                 let mut violations = self.oracle.invariants(|all| all.check_state(&state.image));
-                if now() >= audited + AUDIT_EVERY || (audited < load_until && now() >= load_until) {
+                if now() >= audited + AUDIT_INTERVAL || (audited < load_until && now() >= load_until) {
                     audited = now();
                     violations.extend(audit(&state.image));
                     if audited >= load_until {
@@ -193,7 +191,7 @@ impl Host {
 }
 
 /// The trace line for an election that the failure detector started. Such a leader change includes the step
-/// "witnessed", in which a majority confirms the suspicion.
+/// "witnessed", in which a majority confirms that the leader is unresponsive.
 const ELECTED_ON_SUSPICION: &str = "elected after a suspicion";
 
 fn followed_a_suspicion(change: &LeaderChange) -> bool {
@@ -211,7 +209,7 @@ pub(crate) fn run(seed: u64) -> Report {
         .rng_seed(seed)
         .epoch(SystemTime::UNIX_EPOCH + EPOCH)
         .enable_random_order()
-        .simulation_duration(phases::hangs())
+        .simulation_duration(phases::hang_timeout())
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_micros(100))
         .max_message_latency(config.latency_max)
@@ -305,8 +303,8 @@ fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Targ
 }
 
 fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle) -> Result<(), String> {
-    let is_sabotaged = std::env::var_os(BUG).is_some();
-    let mut next_mark = Duration::ZERO;
+    let has_planted_bug = std::env::var_os(BUG).is_some();
+    let mut next_trace_at = Duration::ZERO;
     let mut applied_at_load_end = None;
     loop {
         faults.step(sim);
@@ -315,27 +313,27 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle
         for disk in faults.disks() {
             oracle.violations(oracle.invariants(|all| all.check_log(disk)));
         }
-        if sim.elapsed() >= next_mark {
+        if sim.elapsed() >= next_trace_at {
             // Logging a random draw exposes any earlier difference in the number of draws between two runs.
             let draw = entropy::random_u64();
             oracle.note(
                 sim.elapsed(),
-                &format!("draw {draw:016x}, applied {:?}", oracle.positions()),
+                &format!("draw {draw:016x}, applied {:?}", oracle.applied_indexes()),
             );
-            next_mark += Duration::from_secs(1);
+            next_trace_at += Duration::from_secs(1);
         }
         if applied_at_load_end.is_none() && sim.elapsed() >= phases::load_until() {
-            applied_at_load_end = oracle.positions().into_values().max();
+            applied_at_load_end = oracle.applied_indexes().into_values().max();
         }
-        if is_finished && sim.elapsed() >= phases::ends() {
+        if is_finished && sim.elapsed() >= phases::run_length() {
             break;
         }
         // A run with a planted bug can stop at the first violation.
-        if is_sabotaged && oracle.has_violations() {
+        if has_planted_bug && oracle.has_violations() {
             return Ok(());
         }
     }
-    for (host, applied) in oracle.positions() {
+    for (host, applied) in oracle.applied_indexes() {
         if Some(applied) < applied_at_load_end {
             oracle.violation(format!(
                 "{host} has applied {applied} of {applied_at_load_end:?} entries long after the faults"
@@ -367,7 +365,7 @@ fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, config: 
     };
     for (what, times) in [
         (runs, 1),
-        (report::SECONDS, phases::ends().as_secs()),
+        (report::SECONDS, phases::run_length().as_secs()),
         (report::TERMS, terms),
         (
             report::SUSPICIONS,

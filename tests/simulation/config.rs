@@ -18,10 +18,10 @@ pub(crate) struct RunConfig {
     pub(crate) has_reliable_network: bool,
     /// Only liveness links (for crash detection) fail, so the leader may change only by a transfer.
     pub(crate) breaks_only_liveness: bool,
-    /// Voters are removed and come back.
+    /// Voters are removed from the cluster and later rejoin.
     pub(crate) changes_members: bool,
-    /// Large values are written, and links get congested. Only some runs do so, as a large state has few
-    /// snapshots.
+    /// Large values are written, and links get congested. Only some runs do so, because a large state makes
+    /// snapshots rare.
     pub(crate) has_large_values: bool,
     /// One etcd client compacts and reads large responses. It replaces the usual etcd clients, whose checker
     /// needs the whole history.

@@ -12,14 +12,14 @@ pub(crate) struct Grants {
 
 impl Grants {
     /// Records that a candidate got or renewed a grant.
-    pub(crate) fn held(&mut self, token: u64, now: Duration, deadline: Duration) -> Result<(), String> {
-        let (before, until) = std::mem::replace(&mut self.latest, (token, deadline));
-        self.count += u32::from(token != before);
+    pub(crate) fn record(&mut self, token: u64, now: Duration, deadline: Duration) -> Result<(), String> {
+        let (previous, until) = std::mem::replace(&mut self.latest, (token, deadline));
+        self.count += u32::from(token != previous);
         self.renewed_at = now;
-        if token < before {
-            return Err(format!("the role's token {token} was held after {before}"));
+        if token < previous {
+            return Err(format!("the role's token {token} was held after {previous}"));
         }
-        if token > before && now < until {
+        if token > previous && now < until {
             return Err(format!(
                 "the role was granted at {now:?}, but its holder may act until {until:?}"
             ));
@@ -39,6 +39,6 @@ pub(crate) fn passes_self_test() -> bool {
     let second = Duration::from_secs;
     let mut grants = Grants::default();
     let history = [(1, 0), (1, 1), (2, 3), (3, 4), (2, 9)];
-    let verdicts = history.map(|(token, now)| grants.held(token, second(now), second(now + 2)).is_ok());
+    let verdicts = history.map(|(token, now)| grants.record(token, second(now), second(now + 2)).is_ok());
     verdicts == [true, true, true, false, false]
 }

@@ -35,8 +35,8 @@ pub(crate) struct Invariants {
     pub(crate) watched: WatchChecker<Change>,
     pub(crate) sessions: Sessions,
     pub(crate) grants: Grants,
-    /// True while a check counts the elections. Clients then request no leadership transfer.
-    pub(crate) counts_elections: bool,
+    /// True while a check counts elections, which a client's leadership transfer would distort.
+    pub(crate) forbids_transfers: bool,
     logs: Logs,
     newest_index: u64,
 }
@@ -44,7 +44,6 @@ pub(crate) struct Invariants {
 /// Identifies a change by the kind of resource, and whether it existed before and after.
 pub(crate) type Change = (String, bool, bool);
 
-/// Returns the revision and the change of a watch event.
 pub(crate) fn change_of(event: &v1::Event) -> (u64, Change) {
     let kind = format!("{:?}", event.kind());
     (
@@ -53,7 +52,7 @@ pub(crate) fn change_of(event: &v1::Event) -> (u64, Change) {
     )
 }
 
-/// Converts an assignment that only one worker may hold. Returns `None` for other kinds.
+/// Converts a work item from its API form if only one worker may hold it. Returns `None` for other kinds.
 pub(crate) fn exclusive(work: &v1::Work) -> Option<Work> {
     let collection = CollectionId(work.collection_id);
     match work.kind() {
@@ -90,7 +89,8 @@ impl Invariants {
         })
     }
 
-    /// Checks a state, unless a newer one was already seen, and returns the violations.
+    /// Checks watch events and assignments against `image` (a read-only view of a replica's state), unless a
+    /// newer state was already checked. Returns the violations.
     pub(crate) fn check_state(&mut self, image: &Image) -> Vec<String> {
         let index = image.position().map_or(0, |position| position.0);
         if index <= self.newest_index {
@@ -137,7 +137,6 @@ fn holder_status(image: &Image, work: Work, (session, epoch): Fence) -> HolderSt
     }
 }
 
-/// Checks a state's internal consistency.
 pub(crate) fn audit(image: &Image) -> Vec<String> {
     let inconsistency = image
         .audit()
@@ -148,9 +147,9 @@ pub(crate) fn audit(image: &Image) -> Vec<String> {
 
 /// Checks that no work item is still waiting for a worker. Call it only long after the faults have ended.
 pub(crate) fn check_all_assigned(image: &Image) -> Vec<String> {
-    let late = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
-    let free = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
-    let overlooked = free.filter(|(free_at, _)| free_at.0 < late);
+    let overdue_before = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
+    let unassigned = WorkKind::ALL.iter().flat_map(|kind| image.unassigned_work(*kind));
+    let overlooked = unassigned.filter(|(assignable_at, _)| assignable_at.0 < overdue_before);
     overlooked
         .map(|(_, work)| format!("{work} is still unassigned long after the faults"))
         .collect()

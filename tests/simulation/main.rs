@@ -2,7 +2,7 @@
 //!
 //! Each seed runs three or five replicas for 30 simulated seconds. The load consists of catalog clients, a
 //! collection's owner, data, query and index nodes, id and timestamp allocations, watchers, an operator,
-//! candidates for a role, and etcd clients. These faults are injected, and later healed:
+//! candidates for a leased lock (a role), and etcd clients. These faults are injected, and later healed:
 //!
 //! - Processes are killed, frozen, stopped gracefully, or removed and added again.
 //! - Hosts lose power in the middle of a write, and volumes are lost.
@@ -66,13 +66,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The variable that selects a single seed and prints its trace.
 const SEED: &str = "QUORATE_SIM_SEED";
-/// The seeds to run, `first..end`.
+/// The variable with the range of seeds to run, as `first..end`.
 const SEEDS: &str = "QUORATE_SIM_SEEDS";
 /// A few seeds for CI, covering three and five replicas. `tests/full simulation` runs twenty.
 const SEEDS_DEFAULT: Range<u64> = 1..5;
 /// The variable with the path for a report on all seeds.
 const REPORT: &str = "QUORATE_SIM_REPORT";
-/// A filter for logs, which go to standard output with the trace.
+/// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG: &str = "QUORATE_SIM_LOG";
 const THREADS: usize = 2;
 /// The tests that `cargo test` can select by name.
@@ -113,7 +113,7 @@ fn main() -> ExitCode {
 /// Runs the checkers' self-tests and then the seeds. Returns whether all passed.
 fn simulation() -> bool {
     let mut missed = oracle::self_test_failures();
-    missed.extend((!report::passes_self_test()).then_some("a run's statistics"));
+    missed.extend((!report::passes_self_test()).then_some("statistics parsing"));
     if !missed.is_empty() {
         eprintln!("the checkers' self-tests failed for: {}", missed.join("; "));
         return false;
@@ -168,20 +168,18 @@ fn summary(stats: &Stats) -> String {
     format!(
         "{} faults, {} terms ({} after a suspicion), {} writes acknowledged, {} calls without a response, {} reads and {} etcd calls checked",
         stats.total_faults(),
-        stats.of(report::TERMS),
-        stats.of(report::SUSPICIONS),
-        stats.of(report::WRITES),
-        stats.of(report::UNKNOWN),
-        stats.of(report::READS),
-        stats.of(report::CALLS),
+        stats.get(report::TERMS),
+        stats.get(report::SUSPICIONS),
+        stats.get(report::WRITES),
+        stats.get(report::UNKNOWN),
+        stats.get(report::READS),
+        stats.get(report::CALLS),
     )
 }
 
-/// A modulus, and the remainders of the seeds that run twice. One remainder gives three replicas, the other
-/// five.
-const TWICE: (u64, [u64; 2]) = (40, [1, 20]);
+/// Seeds that are 1 or 20 modulo 40 run twice to check determinism. They have three and five replicas.
+const REPEATED_SEEDS: (u64, [u64; 2]) = (40, [1, 20]);
 
-/// Runs each seed in its own process.
 fn run_all(seeds: Range<u64>) -> bool {
     let began = Instant::now();
     let count = seeds.end.saturating_sub(seeds.start);
@@ -238,7 +236,7 @@ fn run_seed(seed: u64) -> (bool, Stats) {
     eprint!("{}", String::from_utf8_lossy(&one.stderr));
     let stdout = String::from_utf8_lossy(&one.stdout);
     let mut stats = Stats::read(&stdout);
-    let (modulus, remainders) = TWICE;
+    let (modulus, remainders) = REPEATED_SEEDS;
     if !one.status.success() || !remainders.contains(&(seed % modulus)) {
         return (one.status.success(), stats);
     }

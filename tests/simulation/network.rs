@@ -29,8 +29,7 @@ const QUEUED_BYTES_MAX: usize = 16 * 1024;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REFUSAL_LATENCY: Duration = Duration::from_millis(1);
 
-/// Returns the member list entry of the replica `name` on `host`.
-pub(crate) fn listed(name: &str, host: &str) -> MemberConfig {
+pub(crate) fn member_config(name: &str, host: &str) -> MemberConfig {
     MemberConfig {
         name: MemberName::new(name).expect("a valid name"),
         client_address: format!("{host}:2379"),
@@ -42,7 +41,6 @@ pub(crate) fn listed(name: &str, host: &str) -> MemberConfig {
 /// A fault on the liveness links that one host dials to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Packets are dropped silently.
     Silent,
     /// Established links are reset and new ones are refused, although the process is alive.
     Refused,
@@ -54,7 +52,7 @@ struct State {
     links: BTreeMap<(IpAddr, IpAddr), Rule>,
     /// The partitioned pairs of hosts, stored in both orders. Dials between them hang.
     cut: BTreeSet<(IpAddr, IpAddr)>,
-    /// The number of cuts so far. A dial that fails while this changes is retried.
+    /// The number of cuts so far. A failed dial is retried if a new cut happened during it.
     cuts: u64,
     /// Live hosts whose process is not running.
     without_process: BTreeSet<IpAddr>,
@@ -63,7 +61,7 @@ struct State {
     source: Option<IpAddr>,
 }
 
-/// A link that carries all calls from one host to its peers.
+/// A bandwidth-limited link that carries all calls from one host to its peers.
 #[derive(Debug)]
 struct Congested {
     host: IpAddr,
@@ -128,8 +126,7 @@ impl Rules {
         state.cut.remove(&(other, one));
     }
 
-    /// Records whether the process on `host` is running.
-    pub(crate) fn process(&self, host: IpAddr, runs: bool) {
+    pub(crate) fn set_running(&self, host: IpAddr, runs: bool) {
         let mut state = self.lock();
         if runs {
             state.without_process.remove(&host);
@@ -252,7 +249,7 @@ struct FaultyStream {
     to: SocketAddr,
     rules: Rules,
     poll_timer: Option<Pin<Box<Sleep>>>,
-    /// The length of the write that waits in the queue of a congested link, and when it leaves.
+    /// The length of the write that waits in the queue of a congested link, and a timer for its departure.
     queued: Option<(usize, Pin<Box<Sleep>>)>,
     /// Whether a rule has dropped bytes, so that the connection must be reset when the rule ends.
     broken: bool,

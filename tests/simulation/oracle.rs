@@ -1,9 +1,10 @@
 //! The oracle, which checks what clients and replicas observe, and records the run's trace.
 //!
-//! A partition *name* is created once, by one client, and may be dropped. A dropped name must not return, as
-//! it would if its creation were executed twice. A *counter* belongs to one client, which increments it. A
-//! read must reflect every write that was acknowledged before the read began. It may reflect a write in
-//! flight, but never one that no client sent. No other order between different clients' writes is checked.
+//! A *name* (of a collection's partition) is created once, by one client, and may be dropped. A dropped name
+//! must not return, as it would if its creation were executed twice. A *counter* belongs to one client, which
+//! increments it. A read must reflect every write that was acknowledged before the read began. It may reflect
+//! a write in flight, but never one that no client sent. No other order between different clients' writes is
+//! checked.
 //!
 //! Each term must have at most one leader, and an index must have the same digest on every replica, also
 //! after crashes. [`Invariants`] holds the other checkers.
@@ -17,7 +18,7 @@ use super::invariants::Invariants;
 use super::{grants, sessions};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Name {
+enum NameState {
     /// A write is in flight or has an unknown outcome, so a read may or may not find the name.
     Unknown,
     /// Its creation was acknowledged.
@@ -30,7 +31,7 @@ enum Name {
 struct State {
     trace: String,
     /// Each name's state, and the sequence number at which it entered that state.
-    names: BTreeMap<String, (Name, u64)>,
+    names: BTreeMap<String, (NameState, u64)>,
     /// A sequence number that counts the requests and responses for names.
     sequence: u64,
     /// Each counter's highest acknowledged value and highest requested value.
@@ -43,11 +44,9 @@ struct State {
     unknown: u64,
     violations: Vec<String>,
     leaders: BTreeMap<u64, String>,
-    /// The replica that most recently served as the leader.
     leader: Option<String>,
     /// The state digest at each applied index.
     digests: BTreeMap<u64, u128>,
-    /// The last applied index of each replica.
     applied: BTreeMap<String, u64>,
 }
 
@@ -62,7 +61,6 @@ pub(crate) struct ReadStart {
     counters: BTreeMap<String, u64>,
 }
 
-/// The trace, counts and violations of a run.
 #[derive(Debug)]
 pub(crate) struct Results {
     pub(crate) trace: String,
@@ -75,9 +73,9 @@ pub(crate) struct Results {
 }
 
 impl State {
-    fn name(&mut self, name: &str, is: Name) {
+    fn set_name_state(&mut self, name: &str, name_state: NameState) {
         self.sequence += 1;
-        self.names.insert(name.to_owned(), (is, self.sequence));
+        self.names.insert(name.to_owned(), (name_state, self.sequence));
     }
 }
 
@@ -116,13 +114,12 @@ impl Oracle {
         !self.lock().violations.is_empty()
     }
 
-    /// The number of writes that were acknowledged so far.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.lock().acknowledged
     }
 
     /// Counts a call that failed or has an unknown outcome.
-    pub(crate) fn unknown(&self) {
+    pub(crate) fn count_failed_call(&self) {
         self.lock().unknown += 1;
     }
 
@@ -132,18 +129,18 @@ impl Oracle {
     }
 
     pub(crate) fn begin_create(&self, name: &str) {
-        self.lock().name(name, Name::Unknown);
+        self.lock().set_name_state(name, NameState::Unknown);
     }
 
     pub(crate) fn created(&self, name: &str) {
         let mut state = self.lock();
         state.acknowledged += 1;
-        state.name(name, Name::Present);
+        state.set_name_state(name, NameState::Present);
     }
 
     /// Records that a drop is about to be sent. From now on, a read may miss the name.
     pub(crate) fn begin_drop(&self, name: &str) {
-        self.lock().name(name, Name::Unknown);
+        self.lock().set_name_state(name, NameState::Unknown);
     }
 
     /// Records an acknowledged drop. `existed` comes from the response, and must be true.
@@ -151,7 +148,7 @@ impl Oracle {
         {
             let mut state = self.lock();
             state.acknowledged += 1;
-            state.name(name, Name::Gone);
+            state.set_name_state(name, NameState::Gone);
         }
         if !existed {
             self.violation(format!(
@@ -168,7 +165,7 @@ impl Oracle {
         counter.1
     }
 
-    pub(crate) fn counted(&self, key: &str, value: u64) {
+    pub(crate) fn incremented(&self, key: &str, value: u64) {
         let mut state = self.lock();
         state.acknowledged += 1;
         state.counters.entry(key.to_owned()).or_default().0 = value;
@@ -210,12 +207,12 @@ impl Oracle {
             state.names.get(name).copied()
         };
         match known {
-            Some((Name::Present, since)) if since <= start.sequence && !exists => {
+            Some((NameState::Present, since)) if since <= start.sequence && !exists => {
                 self.violation(format!(
                     "stale or lost: {name} was created before the read, but is missing"
                 ));
             }
-            Some((Name::Gone, since)) if since <= start.sequence && exists => {
+            Some((NameState::Gone, since)) if since <= start.sequence && exists => {
                 self.violation(format!(
                     "stale or duplicated: {name} was dropped before the read, but exists"
                 ));
@@ -225,7 +222,6 @@ impl Oracle {
         }
     }
 
-    /// Checks a read of all counters that began at `start`.
     pub(crate) fn check_counters(&self, start: &ReadStart, values: &BTreeMap<String, String>) {
         let mut violations = Vec::new();
         {
@@ -244,7 +240,6 @@ impl Oracle {
         self.violations(violations);
     }
 
-    /// Checks a listing of all names that began at `start`.
     pub(crate) fn check_listing(&self, start: &ReadStart, names: &[String]) {
         let set: BTreeSet<&String> = names.iter().collect();
         if set.len() != names.len() {
@@ -259,8 +254,7 @@ impl Oracle {
         }
     }
 
-    /// Records that `host` serves as the leader of `term`.
-    pub(crate) fn serves(&self, host: &str, term: u64) {
+    pub(crate) fn record_leader(&self, host: &str, term: u64) {
         let other = {
             let mut state = self.lock();
             state.leader = Some(host.to_owned());
@@ -272,7 +266,6 @@ impl Oracle {
         }
     }
 
-    /// Returns the replica that most recently served as the leader.
     pub(crate) fn leader(&self) -> Option<String> {
         self.lock().leader.clone()
     }
@@ -291,7 +284,7 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn positions(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn applied_indexes(&self) -> BTreeMap<String, u64> {
         self.lock().applied.clone()
     }
 
@@ -333,9 +326,9 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.check_listing(&oracle.begin_read(), &["b".to_owned()]);
             oracle.allocated(1..3);
             oracle.allocated(3..4);
-            oracle.serves("r0", 1);
-            oracle.serves("r0", 1);
-            oracle.serves("r1", 2);
+            oracle.record_leader("r0", 1);
+            oracle.record_leader("r0", 1);
+            oracle.record_leader("r1", 2);
             oracle.applied("r0", 5, 7);
             oracle.applied("r1", 5, 7);
         }),
@@ -379,8 +372,8 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             oracle.allocated(2..4);
         }),
         ("two leaders", true, |oracle| {
-            oracle.serves("r0", 1);
-            oracle.serves("r1", 1);
+            oracle.record_leader("r0", 1);
+            oracle.record_leader("r1", 1);
         }),
         ("a diverged replica", true, |oracle| {
             oracle.applied("r0", 5, 7);
@@ -388,7 +381,7 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
         }),
         ("a stale counter", true, |oracle| {
             let value = oracle.begin_increment("c");
-            oracle.counted("c", value);
+            oracle.incremented("c", value);
             oracle.check_counters(&oracle.begin_read(), &BTreeMap::new());
         }),
         ("a counter value that was never written", true, |oracle| {
@@ -399,8 +392,8 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
             );
         }),
     ];
-    let sessions = (!sessions::passes_self_test()).then_some("the end of a session");
-    let grants = (!grants::passes_self_test()).then_some("the holders of a role");
+    let sessions = (!sessions::passes_self_test()).then_some("the session expiry checker");
+    let grants = (!grants::passes_self_test()).then_some("the role grant checker");
     let failures = histories.into_iter().filter(|(_, is_wrong, history)| {
         let oracle = Oracle::default();
         history(&oracle);

@@ -34,14 +34,13 @@ pub(crate) fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// The length of the run.
-pub(crate) fn ends() -> Duration {
+pub(crate) fn run_length() -> Duration {
     Duration::from_secs(*DURATION_S)
 }
 
 /// A run that has not finished by this time is hanging.
-pub(crate) fn hangs() -> Duration {
-    ends() + Duration::from_secs(10)
+pub(crate) fn hang_timeout() -> Duration {
+    run_length() + Duration::from_secs(10)
 }
 
 /// The time at which faults end. The rest of the run shows that everything heals.

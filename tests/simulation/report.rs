@@ -44,7 +44,7 @@ impl Stats {
         other.0.iter().for_each(|(what, times)| self.count(what, *times));
     }
 
-    pub(crate) fn of(&self, what: &str) -> u64 {
+    pub(crate) fn get(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or_default()
     }
 
@@ -87,13 +87,12 @@ impl Stats {
             [] => "Every seed passed.".to_owned(),
             failed => format!("**These seeds failed: {failed:?}.**"),
         };
-        let hours = self.of(SECONDS) as f64 / 3_600.0;
+        let hours = self.get(SECONDS) as f64 / 3_600.0;
         let mut page = format!("# {hours:.1} simulated hours\n\n{summary}\n\n| | |\n|---|---:|\n");
         let seeds = ("seeds", seeds.end.saturating_sub(seeds.start));
         let faults = ("faults", self.total_faults());
-        let rows = ROWS.iter().map(|row| (*row, self.of(row)));
+        let rows = ROWS.iter().map(|row| (*row, self.get(row)));
         for (what, times) in [seeds].into_iter().chain(rows).chain([faults]) {
-            // Writing to a string cannot fail.
             _ = writeln!(page, "| {what} | {times} |");
         }
         page += "\n| fault | times |\n|---|---:|\n";
@@ -113,7 +112,7 @@ impl Stats {
 pub(crate) fn passes_self_test() -> bool {
     let mut stats = Stats::default();
     stats.count(WRITES, 7);
-    stats.count_fault("a disk = gone", 2);
+    stats.count_fault("name with = sign", 2);
     let output = format!("a trace\n{}", stats.line());
     Stats::read(&output) == stats && Stats::read("a trace").0.is_empty() && stats.total_faults() == 2
 }

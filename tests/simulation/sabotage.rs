@@ -13,7 +13,6 @@ use super::{SEED, in_parallel, spawn};
 
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
-/// The maximum number of characters kept from a violation message.
 const MESSAGE_CHARS_MAX: usize = 120;
 
 struct Search {

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-/// How long after a network fault a session may still end: its TTL, the grace period, and a new leader's
-/// restart of the timer.
+/// How long after a network fault a session may still end: the sum of its TTL, the grace period after a
+/// disconnect, and the extension that a new leader gives it.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(6);
 
 /// Tracks when workers were last unreachable.

@@ -1,8 +1,8 @@
 //! A cluster that can suffer every fault in [`FaultKind`]. Each replica has its own network namespace, disk
 //! and clock.
 //!
-//! [`Cluster::heal`] ends all faults and restarts every replica. It reports a replica that exited without
-//! cause. The module `schedule` decides which faults happen when.
+//! [`Cluster::heal`] ends all faults and restarts every stopped replica. It reports a replica that exited
+//! without cause. The module `schedule` decides which faults happen when.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,11 +18,10 @@ use crate::LONG_TIMEOUT;
 use crate::device::Device;
 use crate::schedule::{FaultKind, ScheduledFault, Target};
 
-/// The size of each replica's disk.
-const DISK_MIB: u64 = 192;
+const DISK_SIZE_MIB: u64 = 192;
 /// The minimum bandwidth of a slow link, which is less than a replica needs.
 const SLOW_KBIT_PER_S: u32 = 200;
-const JUMP_S_MAX: u32 = 600;
+const CLOCK_JUMP_S_MAX: u32 = 600;
 
 /// The replicas' disks and clocks, which have to outlive their processes.
 pub(crate) struct Environment {
@@ -65,7 +64,7 @@ impl Environment {
         let directory = tempfile::tempdir().map_err(|error| setup_error(error.to_string()))?;
         let (mut disks, mut clocks) = (Vec::new(), Vec::new());
         for host in 0..replicas {
-            let disk = Device::new(DISK_MIB).map_err(setup_error)?;
+            let disk = Device::new(DISK_SIZE_MIB).map_err(setup_error)?;
             plan = plan.data_dir(host, data_on(&disk));
             disks.push(disk);
             if let Some(library) = clock_library() {
@@ -135,7 +134,7 @@ impl<'a> Cluster<'a> {
         let process = &self.group.processes()[host];
         match fault.kind {
             FaultKind::Kill => self.kill(host)?,
-            // Another fault of this step may have killed it.
+            // A simultaneous fault may have killed the process already.
             FaultKind::Pause if process.state() != ProcessState::Running => {}
             FaultKind::Pause => process.pause()?,
             FaultKind::Partition => network.isolate(host)?,
@@ -156,7 +155,7 @@ impl<'a> Cluster<'a> {
             FaultKind::Clock => {
                 if let Some(file) = self.environment.clocks.get(host) {
                     let sign = if fault.roll.is_multiple_of(2) { '+' } else { '-' };
-                    set_clock(file, &format!("{sign}{}", 1 + fault.roll % JUMP_S_MAX))?;
+                    set_clock(file, &format!("{sign}{}", 1 + fault.roll % CLOCK_JUMP_S_MAX))?;
                 }
             }
             FaultKind::FullDisk => {
@@ -179,7 +178,7 @@ impl<'a> Cluster<'a> {
         Ok(host)
     }
 
-    /// Ends all faults. Returns a finding for each replica that exited by itself.
+    /// Ends all faults. Returns an error message for each replica that exited without cause.
     pub(crate) fn heal(&mut self) -> Result<Vec<String>, KitError> {
         self.group.network().heal()?;
         for file in &self.environment.clocks {
@@ -262,7 +261,7 @@ impl<'a> Cluster<'a> {
         let log = process.log();
         let mut lines = log.lines().rev().take_while(|line| *line != "--- start");
         let names_the_cause = |line: &str| line.starts_with("quorate: ") && line.contains(why);
-        // Exit code 1 means that the replica was still starting.
+        // Exit code 4 means a fatal fault at run time, and 1 a failure during startup.
         if [Some(4), Some(1)].contains(&code) && lines.any(names_the_cause) {
             Ok(())
         } else {

@@ -95,7 +95,7 @@ fn soak(arguments: &Arguments) -> ExitCode {
         .filter_map(|size| size.parse().ok())
         .collect();
     if arguments.proxy && arguments.only.contains(&FaultKind::AllLosePower) {
-        eprintln!("--proxy keeps a majority running, so it cannot have the fault blackout");
+        eprintln!("--proxy keeps a majority running, so it excludes the fault `blackout`");
         return ExitCode::FAILURE;
     }
     let report = run::run(&Options {
@@ -151,7 +151,7 @@ fn test() -> ExitCode {
     };
     let trials = vec![
         unit_trial("a_seed_determines_a_fair_schedule", schedule::check),
-        unit_trial("a_run_that_did_nothing_fails", report::check),
+        unit_trial("a_run_that_did_too_little_fails", report::check),
         soak_trial("every_fault_once_and_nothing_is_lost", false),
         soak_trial("no_call_through_a_proxy_fails_while_a_majority_runs", true),
     ];

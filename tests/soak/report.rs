@@ -10,10 +10,9 @@ use crate::schedule::FaultKind;
 
 /// The minimum number of successful calls through each API in each round of faults.
 const CALLS_MIN: u64 = 200;
-/// One in this many histories may be too complex for the linearizability search.
+/// At most one in this many key histories may be undecided (too complex for the linearizability search).
 const UNDECIDED_ONE_IN: u64 = 100;
-/// The maximum number of findings that are listed.
-const FINDINGS_SHOWN: usize = 20;
+const LISTED_FINDINGS_MAX: usize = 20;
 
 /// The counts of a run, and its findings (the violations that it found).
 #[derive(Debug, Default)]
@@ -38,7 +37,7 @@ pub(crate) struct Checked {
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     pub(crate) timestamps: u64,
-    /// The number of times that a data node took a channel.
+    /// The number of times that a data node acquired a channel assignment.
     pub(crate) acquisitions: u64,
     /// Calls through the etcd API.
     pub(crate) calls: u64,
@@ -115,7 +114,6 @@ impl Report {
         shortcomings
     }
 
-    /// Returns whether the run found nothing and did enough.
     pub(crate) fn passed(&self) -> bool {
         self.findings.is_empty() && self.shortcomings().is_empty()
     }
@@ -186,7 +184,6 @@ impl Report {
         ];
         page += "| | |\n|---|---:|\n";
         for (what, value) in rows {
-            // Writing to a string cannot fail.
             let _ = writeln!(page, "| {what} | {value} |");
         }
         page += "\n| fault | times |\n|---|---:|\n";
@@ -201,11 +198,11 @@ impl Report {
         ];
         for (title, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
             let _ = writeln!(page, "\n## {title}\n");
-            for line in list.iter().take(FINDINGS_SHOWN) {
+            for line in list.iter().take(LISTED_FINDINGS_MAX) {
                 let _ = writeln!(page, "- {line}");
             }
-            if list.len() > FINDINGS_SHOWN {
-                let _ = writeln!(page, "- and {} more", list.len() - FINDINGS_SHOWN);
+            if list.len() > LISTED_FINDINGS_MAX {
+                let _ = writeln!(page, "- and {} more", list.len() - LISTED_FINDINGS_MAX);
             }
         }
         let _ = writeln!(
@@ -247,7 +244,7 @@ pub(crate) fn check() {
         ("too many undecided histories", |report| {
             (report.checked.keys_checked, report.checked.undecided) = (99, 1)
         }),
-        ("a finding", |report| {
+        ("a violation", |report| {
             report.findings.push("it lost a write".to_owned())
         }),
     ];

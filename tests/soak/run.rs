@@ -28,7 +28,6 @@ use crate::proxy::Proxy;
 use crate::report::{Checked, Report};
 use crate::schedule::{FaultKind, Schedule, Step};
 
-/// The number of rounds after which a new cluster is started.
 const ROUNDS_PER_CLUSTER: u64 = 10;
 /// The number of responses that each API must give after the faults have healed.
 const RESPONSES_AFTER_HEALING: u64 = 100;
@@ -43,7 +42,7 @@ const VIOLATIONS_SHOWN: usize = 5;
 pub(crate) struct Options<'a> {
     pub(crate) program: &'a Path,
     pub(crate) seed: u64,
-    /// The cluster sizes, which are used round-robin.
+    /// The cluster sizes, used round-robin.
     pub(crate) replicas: &'a [usize],
     /// No new round begins after this time, once every kind of fault has occurred.
     pub(crate) duration: Duration,
@@ -53,7 +52,7 @@ pub(crate) struct Options<'a> {
     pub(crate) through_proxy: bool,
 }
 
-/// Runs until there is a finding or the time is up.
+/// Runs until a check finds a violation (a finding), or the time is up.
 pub(crate) fn run(options: &Options<'_>) -> Report {
     let began = Instant::now();
     let mut kinds = options.kinds.to_vec();
@@ -103,7 +102,7 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
         if is_over(&report) {
             break;
         }
-        let ended = on_cluster(options.program, *replicas, async |cluster| {
+        let result = on_cluster(options.program, *replicas, async |cluster| {
             *report.clusters.entry(*replicas).or_default() += 1;
             cluster.group().start()?;
             cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
@@ -124,7 +123,7 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
             }
             Ok(report.findings.is_empty())
         });
-        if let Err(error) = ended {
+        if let Err(error) = result {
             report.findings.push(with_causes(&error));
         }
     }
@@ -141,16 +140,16 @@ fn on_cluster(
     // Declared in this order, so that the processes end before their disks are removed.
     let (mut environment, plan) = Environment::new(program, replicas)?;
     let mut group = Group::new(plan)?;
-    let ended = {
+    let result = {
         let mut cluster = Cluster::new(&group, &mut environment);
         group.network().inside(async || test(&mut cluster).await)
     };
-    let ended = ended.and_then(|ended| ended);
-    if !matches!(ended, Ok(true)) {
+    let result = result.and_then(|result| result);
+    if !matches!(result, Ok(true)) {
         group.keep_files();
         eprintln!("logs are kept in {}", group.directory().display());
     }
-    ended.map(drop)
+    result.map(drop)
 }
 
 /// Runs one round: starts the load, injects and heals the faults, and checks the results.
@@ -205,16 +204,16 @@ async fn round(
                 "{:?} of {}, for {} ms",
                 fault.kind,
                 cluster.group().processes()[host].name(),
-                step.hold_ms
+                step.duration_ms
             );
             *report.faults.entry(fault.kind).or_default() += 1;
         }
-        sleep(Duration::from_millis(step.hold_ms)).await;
+        sleep(Duration::from_millis(step.duration_ms)).await;
         report.findings.extend(cluster.heal()?);
         if options.through_proxy {
             cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
         }
-        sleep(Duration::from_millis(step.rest_ms)).await;
+        sleep(Duration::from_millis(step.pause_after_ms)).await;
     }
     cluster.group().wait_until_formed(LONG_TIMEOUT).await?;
     load.progress(RESPONSES_AFTER_HEALING, LONG_TIMEOUT).await?;
@@ -257,7 +256,7 @@ fn connect(seeds: &[String]) -> Result<Client, KitError> {
     Ok(Client::builder(seeds.to_vec()).deadline(LONG_TIMEOUT).connect()?)
 }
 
-/// Saves a record that shows a violation next to the replicas' logs.
+/// Saves a workload's recorded calls to `path`, for debugging a violation.
 fn save_record(record: &impl std::fmt::Debug, path: &Path) {
     match std::fs::write(path, format!("{record:#?}\n")) {
         Ok(()) => eprintln!("the record is kept in {}", path.display()),

@@ -10,8 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-/// The number of steps in one round of faults.
-const STEPS: usize = 6;
+const STEPS_PER_ROUND: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FaultKind {
@@ -117,7 +116,6 @@ impl FromStr for FaultKind {
     }
 }
 
-/// The replica that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
     Leader,
@@ -137,10 +135,8 @@ pub(crate) struct ScheduledFault {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) faults: Vec<ScheduledFault>,
-    /// How long the faults last.
-    pub(crate) hold_ms: u64,
-    /// The pause after they are healed.
-    pub(crate) rest_ms: u64,
+    pub(crate) duration_ms: u64,
+    pub(crate) pause_after_ms: u64,
 }
 
 pub(crate) struct Schedule {
@@ -167,7 +163,7 @@ impl Schedule {
     }
 
     pub(crate) fn round(&mut self) -> Vec<Step> {
-        (0..STEPS).map(|_| self.step()).collect()
+        (0..STEPS_PER_ROUND).map(|_| self.step()).collect()
     }
 
     fn step(&mut self) -> Step {
@@ -181,8 +177,8 @@ impl Schedule {
         }
         Step {
             faults,
-            hold_ms: self.rng.random_range(200..3_500),
-            rest_ms: self.rng.random_range(0..1_500),
+            duration_ms: self.rng.random_range(200..3_500),
+            pause_after_ms: self.rng.random_range(0..1_500),
         }
     }
 

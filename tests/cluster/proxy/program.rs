@@ -9,8 +9,8 @@ use super::leases::{Holder, grant, lease_exists};
 use super::process::{Proxy, free_address};
 use crate::support::{TestCluster, test_dir, until};
 
-/// Makes this test program hold lease 1 at the address in [`HOLDS_AT`]. `tests/full` skips the test by its
-/// name.
+/// Arguments that make this test binary run only the test below, which keeps lease 1 alive at the address in
+/// the environment variable [`HOLDS_AT`]. The script `tests/full` skips that test by name.
 pub(super) const HOLDER: [&str; 4] = [
     "--exact",
     "proxy::program::keeps_a_lease_until_it_is_killed",
@@ -64,7 +64,7 @@ async fn only_the_leases_that_a_program_keeps_alive_end_with_it() {
     let (cluster, directory) = (TestCluster::start(1).await, test_dir());
     let direct = &cluster.seeds()[0];
     let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
-    let _neighbour = Holder::new(&proxy.address, 3).await;
+    let _unrelated_holder = Holder::new(&proxy.address, 3).await;
     kill_process(program, Signal::KILL).unwrap();
     let killed = Instant::now();
     until(async || !lease_exists(direct, 1).await).await;
@@ -88,11 +88,11 @@ async fn signals_are_forwarded_to_the_program_and_it_dies_with_the_proxy() {
 
 #[tokio::test]
 async fn invalid_arguments_are_reported() {
-    let (address, taken) = (
+    let (address, occupied) = (
         free_address(),
         std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
     );
-    let (unused, taken) = (free_address(), taken.local_addr().unwrap().to_string());
+    let (unused, occupied) = (free_address(), occupied.local_addr().unwrap().to_string());
     let cases: [(&str, &str, &[&str], i32, &str); 7] = [
         (
             &address,
@@ -112,7 +112,7 @@ async fn invalid_arguments_are_reported() {
         ),
         (&address, &address, &[], 2, "the proxy's own address"),
         (&address, &format!("https://{unused}"), &[], 2, "needs TLS"),
-        (&taken, &unused, &[], 1, "cannot listen on"),
+        (&occupied, &unused, &[], 1, "cannot listen on"),
     ];
     for (listen, seed, arguments, code, message) in cases {
         let mut proxy = Proxy::spawn(listen.to_owned(), &[seed.to_owned()], arguments);

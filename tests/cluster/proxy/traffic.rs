@@ -26,7 +26,7 @@ pub(crate) struct Traffic {
 
 /// Writes one key repeatedly, so that its version reveals a lost or duplicated write. Returns the number of
 /// writes and the longest latency.
-async fn count(channel: Channel, key: String, stop: watch::Receiver<bool>) -> (i64, Duration) {
+async fn write_counter(channel: Channel, key: String, stop: watch::Receiver<bool>) -> (i64, Duration) {
     let (mut kv, mut writes, mut longest) = (KvClient::new(channel), 0, Duration::ZERO);
     while !*stop.borrow() {
         let began = Instant::now();
@@ -68,7 +68,7 @@ impl Traffic {
             .await
             .unwrap();
         let stop = watch::Sender::new(false);
-        let counter = |number| count(proxy.channel(), format!("counter/{number}"), stop.subscribe());
+        let counter = |number| write_counter(proxy.channel(), format!("counter/{number}"), stop.subscribe());
         let counters = (0..COUNTERS).map(counter).collect();
         let traffic = Self { load, counters, stop };
         traffic.progress().await;

@@ -30,7 +30,7 @@ const REPLICAS: u32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts a simulated proxy that counts rows until it is aborted or a check fails.
-fn counting(nodes: &Arc<Nodes>, client: &Client) -> JoinHandle<()> {
+fn start_searching(nodes: &Arc<Nodes>, client: &Client) -> JoinHandle<()> {
     let (nodes, client) = (Arc::clone(nodes), client.clone());
     tokio::spawn(async move {
         loop {
@@ -68,8 +68,8 @@ async fn search_always_finds_each_row_exactly_once() {
     let writer = Writer::new(&client, &nodes).await;
     writer.load().await;
     writer.insert().await;
-    nodes.wait_until_recovered(&client, "loaded").await;
-    let proxy = counting(&nodes, &client);
+    nodes.wait_until_recovered(&client, "initial load").await;
+    let proxy = start_searching(&nodes, &client);
 
     // Flush while more rows arrive.
     for segments in 1..=3 {
@@ -122,7 +122,7 @@ async fn search_always_finds_each_row_exactly_once() {
 
     assert!(!proxy.is_finished(), "{:?}", proxy.await);
     proxy.abort();
-    let counted = nodes.counted.load(Ordering::Relaxed);
+    let counted = nodes.complete_searches.load(Ordering::Relaxed);
     println!("{counted} searches of a shard found every row once");
     assert!(counted > 1_000, "too few searches to test anything");
     client.close().await;

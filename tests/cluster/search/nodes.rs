@@ -11,8 +11,7 @@ use tokio::time::sleep;
 use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
 use crate::support::LONG_TIMEOUT;
 
-/// The time it takes to load a segment.
-const LOADING: Duration = Duration::from_millis(10);
+const SEGMENT_LOAD_TIME: Duration = Duration::from_millis(10);
 
 /// All query nodes, and the rows that arrived through the channels.
 #[derive(Default)]
@@ -21,7 +20,7 @@ pub(super) struct Nodes {
     /// Whether a node has died and its assignments are not fully restored yet.
     pub(super) is_degraded: AtomicBool,
     /// The number of searches that found every row.
-    pub(super) counted: AtomicU64,
+    pub(super) complete_searches: AtomicU64,
 }
 
 #[derive(Default)]
@@ -58,7 +57,8 @@ struct Missed {
 }
 
 impl NodeStates {
-    /// Searches a shard through its leader's view. The leader has read the whole channel.
+    /// Searches a shard through its leader's view (which node serves each segment). The leader has consumed
+    /// the whole channel, so it has all rows of the segments that it serves itself (`is_here`).
     fn search(&self, shard: u32, leader: &Shard) -> (Found, Arc<ShardView>) {
         let view = leader.view();
         let channel = self.channels.get(&shard).into_iter().flatten();
@@ -96,7 +96,7 @@ impl Nodes {
             .on_assign(move |assignment, _| {
                 let (nodes, name) = (Arc::clone(&assign_nodes), assign_name.clone());
                 async move {
-                    sleep(LOADING).await;
+                    sleep(SEGMENT_LOAD_TIME).await;
                     let segment = assignment.work.unwrap_or_default().segment_id;
                     let mut states = nodes.states();
                     if !states.dead.contains(&name) {
@@ -108,7 +108,7 @@ impl Nodes {
             .on_lead(move |shard, _| {
                 let (nodes, name) = (Arc::clone(&lead_nodes), lead_name.clone());
                 async move {
-                    sleep(LOADING).await;
+                    sleep(SEGMENT_LOAD_TIME).await;
                     let work = shard.assignment().work.unwrap_or_default();
                     let mut states = nodes.states();
                     if !states.dead.contains(&name) {
@@ -165,12 +165,12 @@ impl Nodes {
     /// anything. Panics if a row is found twice, or if one is missing although no node has died.
     pub(super) async fn count(&self, client: &Client) -> Option<String> {
         let leaders = self.leaders(client).await;
-        let is_led = leaders.len() == (SHARDS * REPLICAS) as usize;
-        let mut missing = (!is_led).then(|| format!("only {leaders:?} lead"));
+        let has_all_leaders = leaders.len() == (SHARDS * REPLICAS) as usize;
+        let mut missing = (!has_all_leaders).then(|| format!("the only leaders are {leaders:?}"));
         for leader in leaders {
-            let mut before = None;
+            let mut previous_view = None;
             while let Err(missed) = self.search(&leader) {
-                let is_same_view = before == Some(missed.view.clone());
+                let is_same_view = previous_view == Some(missed.view.clone());
                 assert!(
                     !is_same_view || missed.was_degraded,
                     "rows are missed by {leader:?}: {missed:#?}"
@@ -181,7 +181,7 @@ impl Nodes {
                     missing = Some(format!("{leader:?}: {missed:?}"));
                     break;
                 }
-                before = Some(missed.view);
+                previous_view = Some(missed.view);
             }
         }
         missing
@@ -208,7 +208,7 @@ impl Nodes {
                 "{leader:?} finds rows twice: {found:?} {missed:?} {view:#?}"
             );
             if found.rows == missed.expected && found.missing.is_empty() {
-                self.counted.fetch_add(1, Ordering::Relaxed);
+                self.complete_searches.fetch_add(1, Ordering::Relaxed);
                 return Ok(());
             }
             (missed.found, missed.view) = (Some(found), Some(view));

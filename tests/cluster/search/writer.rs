@@ -1,4 +1,4 @@
-//! Inserts rows, flushes them and compacts segments.
+//! The search test's writer, which inserts rows, flushes them and compacts segments.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,8 +11,7 @@ use super::nodes::Nodes;
 use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
 use crate::support::{LONG_TIMEOUT, create_collection};
 
-/// The number of rows in each insert into a shard.
-const ROWS: u64 = 1_000;
+const ROWS_PER_INSERT: u64 = 1_000;
 
 pub(super) struct Writer {
     client: Client,
@@ -38,7 +37,7 @@ impl Writer {
             collection_id: self.collection,
             partition_id: self.partition,
             shard,
-            rows: ROWS,
+            rows: ROWS_PER_INSERT,
         });
         let wanted = wanted.collect();
         let request = v1::AssignSegmentRequest {
@@ -48,7 +47,7 @@ impl Writer {
         let assigned = self.client.data().assign_segment(request).await.unwrap().assigned;
         let mut states = self.nodes.states();
         for assigned in assigned {
-            // `wanted` is the index of the request's entry, which equals the shard.
+            // `assigned.wanted` is an index into the request's list, which has one item per shard.
             let channel = states.channels.entry(assigned.wanted).or_default();
             *channel.entry(assigned.segment_id).or_default() += assigned.rows;
         }
@@ -78,7 +77,7 @@ impl Writer {
         let begun = Instant::now();
         for shard in 0..SHARDS {
             while self.segments(shard, v1::SegmentState::Flushed).await.len() != segments {
-                assert!(begun.elapsed() < LONG_TIMEOUT, "nothing is flushed");
+                assert!(begun.elapsed() < LONG_TIMEOUT, "the flush timed out");
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -114,7 +113,7 @@ impl Writer {
 
     pub(super) async fn drain(&self, name: &str, worker: Worker) {
         let left = worker.drain(LONG_TIMEOUT).await.unwrap();
-        assert_eq!(left, 0, "{name} is not empty");
+        assert_eq!(left, 0, "{name} still has assignments after its drain");
     }
 
     pub(super) async fn load(&self) {

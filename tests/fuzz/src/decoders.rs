@@ -25,8 +25,8 @@ pub fn entry(data: &[u8]) {
         panic!("the state is inconsistent: {inconsistency}");
     }
     let records = image.snapshot_records().map(Ok::<_, Infallible>);
-    let again = Machine::restore(records).expect("the machine's snapshot is readable");
-    assert_eq!(again.digest(), machine.digest(), "the restored state differs");
+    let decoded = Machine::restore(records).expect("the machine's snapshot is readable");
+    assert_eq!(decoded.digest(), machine.digest(), "the restored state differs");
 }
 
 /// Decodes the input as each type that is stored in an envelope (a format byte and a message, which `seal`
@@ -34,7 +34,7 @@ pub fn entry(data: &[u8]) {
 pub fn envelope(data: &[u8]) {
     fn round_trip<T: Small + PartialEq>(data: &[u8]) {
         if let Ok(value) = T::open(data) {
-            assert!(T::open(&value.seal()).is_ok_and(|again| again == value));
+            assert!(T::open(&value.seal()).is_ok_and(|decoded| decoded == value));
         }
     }
     round_trip::<Vote>(data);

@@ -6,14 +6,14 @@ use std::io::Cursor;
 use quorate_import::Checksum;
 use quorate_machine::Machine;
 
-const REAL: &[u8] = include_bytes!("../../../crates/import/tests/snapshots/etcd-3.5.db");
+const REAL_SNAPSHOT: &[u8] = include_bytes!("../../../crates/import/tests/snapshots/etcd-3.5.db");
 
-/// Reads the bytes as a file, and as edits of a real one: two bytes of offset, then the new byte. Random
-/// bytes alone never get past the meta pages' checksums.
+/// Reads `data` as a snapshot file. It also uses `data` as edits (a two-byte offset and a new byte) to a real
+/// snapshot, because random bytes never pass the checksums of bbolt's meta pages.
 pub fn etcd_snapshot(data: &[u8]) {
-    let mut edited = REAL.to_vec();
+    let mut edited = REAL_SNAPSHOT.to_vec();
     for [low, high, byte] in data.as_chunks::<3>().0 {
-        edited[usize::from(u16::from_le_bytes([*low, *high])) % REAL.len()] = *byte;
+        edited[usize::from(u16::from_le_bytes([*low, *high])) % REAL_SNAPSHOT.len()] = *byte;
     }
     for file in [data, edited.as_slice()] {
         if let Ok(snapshot) = quorate_import::read(Cursor::new(file), Checksum::Skip, &mut |_| {}) {

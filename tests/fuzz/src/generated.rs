@@ -13,10 +13,8 @@ use crate::naive;
 use crate::naive_catalog::catalog_command;
 
 const SEED_BYTES: usize = 4;
-/// Seeds beyond this number are ignored.
 const COMMANDS_MAX: usize = 100;
 
-/// Generates one value from each seed in `data`.
 fn generate_values<S: Strategy>(data: &[u8], strategy: &S) -> Vec<S::Value> {
     let values = data.chunks(SEED_BYTES).take(COMMANDS_MAX).filter_map(|chunk| {
         let mut seed = [0; 32];

@@ -1,7 +1,7 @@
 //! Splits a target's input into several messages.
 
-/// Splits the input into pieces, each with a two-byte length prefix. The last piece may be shorter than its
-/// prefix.
+/// Splits the input into pieces, each with a two-byte length prefix. The last piece is cut short if the input
+/// ends early.
 pub(crate) fn pieces(mut data: &[u8]) -> Vec<&[u8]> {
     let mut pieces = Vec::new();
     while let [low, high, rest @ ..] = data {

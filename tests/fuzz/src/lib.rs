@@ -6,11 +6,11 @@
 //! | Target | Input |
 //! |---|---|
 //! | [`entry`] | log entries |
-//! | [`envelope`] | stored messages and openraft's small values |
+//! | [`envelope`] | stored messages, and Raft's vote, log position and membership |
 //! | [`snapshot`] | a snapshot file, raw or with valid checksums |
 //! | [`etcd_snapshot()`] | an etcd snapshot file, or edits of a real one |
 //! | [`request`] | raw messages to any method of either API, on a replica's client port |
-//! | [`peer`] | the same on the peer port |
+//! | [`peer`] | raw messages to any method on a replica's peer port |
 //! | [`config`] | the configuration file |
 //! | [`laws`] | random seeds that generate log entries; the resulting state must be consistent |
 //! | [`keys`] | seeds of etcd transactions, checked against a naive model |

@@ -1,4 +1,4 @@
-//! An in-process network of duplex pipes.
+//! An in-process network of duplex pipes, so that fuzz targets can call a replica without sockets.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -21,17 +21,16 @@ use tonic::{Request, Status};
 use crate::input::pieces;
 use crate::pipes::Pipes;
 
-const CLIENTS: &str = "127.0.0.1:1";
-const PEERS: &str = "127.0.0.1:2";
-const LIVENESS: &str = "127.0.0.1:3";
+const CLIENT_ADDRESS: &str = "127.0.0.1:1";
+const PEER_ADDRESS: &str = "127.0.0.1:2";
+const LIVENESS_ADDRESS: &str = "127.0.0.1:3";
 const CALLS_MAX: usize = 8;
 /// The maximum number of responses read from one call, because some streams never end.
 const RESPONSES_MAX: usize = 4;
 /// A call that takes longer is waiting for something that will not happen.
 const TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Paths of all methods of both public APIs.
-static PUBLIC: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
+static PUBLIC_METHODS: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("descriptors of this build");
     let services: Vec<_> = pool.services().collect();
     let methods = services.iter().flat_map(|service| service.methods());
@@ -39,8 +38,7 @@ static PUBLIC: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     paths.map(|path| path.parse().expect("a path")).collect()
 });
 
-/// Paths of the peer protocol's methods.
-static PEER: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
+static PEER_METHODS: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     let methods = [
         "Identify",
         "Join",
@@ -63,13 +61,13 @@ static PEER: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
 
 /// Calls the client port, and checks that the replica keeps serving and its state stays consistent.
 pub fn request(data: &[u8]) {
-    run(data, CLIENTS, &PUBLIC);
+    run(data, CLIENT_ADDRESS, &PUBLIC_METHODS);
 }
 
 /// Calls the peer port, posing as a member of the cluster. A replica trusts what its peers report about the
 /// log, so the only check is that nothing panics.
 pub fn peer(data: &[u8]) {
-    run(data, PEERS, &PEER);
+    run(data, PEER_ADDRESS, &PEER_METHODS);
 }
 
 fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
@@ -93,7 +91,7 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
             let path = methods[usize::from(*method) % methods.len()].clone();
             send_call(channel.clone(), path, metadata.clone(), pieces(messages)).await;
         }
-        if address == CLIENTS {
+        if address == CLIENT_ADDRESS {
             if let Some(fault) = coordinator.replica().fault().borrow().as_ref() {
                 panic!("a call stopped the replica: {}", chain(&**fault));
             }
@@ -111,9 +109,9 @@ async fn start(network: &Arc<dyn Network>) -> Coordinator {
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).expect("an empty disk");
     let me = MemberConfig {
         name: MemberName::new("a").expect("a name"),
-        client_address: CLIENTS.to_owned(),
-        peer_address: PEERS.to_owned(),
-        liveness_address: LIVENESS.to_owned(),
+        client_address: CLIENT_ADDRESS.to_owned(),
+        peer_address: PEER_ADDRESS.to_owned(),
+        liveness_address: LIVENESS_ADDRESS.to_owned(),
     };
     let started = Coordinator::builder()
         .name("a")
@@ -127,7 +125,7 @@ async fn start(network: &Arc<dyn Network>) -> Coordinator {
     started.await.expect("the replica starts")
 }
 
-/// Returns the headers with which a peer identifies itself; see the replica's `peer::caller`.
+/// Returns the headers with which a peer identifies itself. The boot and incarnation ids are arbitrary.
 fn metadata(coordinator: &Coordinator) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     if let Some((cluster, node)) = coordinator.replica().identity() {
@@ -164,7 +162,6 @@ async fn send_call(channel: Channel, path: PathAndQuery, metadata: MetadataMap, 
     }
 }
 
-/// A clock that follows the runtime's paused time.
 struct PausedClock(Instant);
 
 impl Clock for PausedClock {

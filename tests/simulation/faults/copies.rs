@@ -1,5 +1,6 @@
-//! Starts stale copies of the replicas on other hosts, and checks that no copy joins the cluster. Peers also
-//! get false address hints that point at the copies.
+//! Starts stale copies of the replicas on other hosts, and checks that no copy joins the cluster. Replicas
+//! also see false source addresses on their liveness (crash detection) links, which suggest that a peer has
+//! moved to a copy's host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +11,13 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::FaultInjector;
-use crate::network::{SimNetwork, listed};
+use crate::network::{SimNetwork, member_config};
 use crate::wall_clock::SimClock;
 
 const HOSTS: [&str; 5] = ["copy0", "copy1", "copy2", "copy3", "copy4"];
-/// The time between taking the copies and starting them, after which every peer knows that they are old.
-const AGE: Duration = Duration::from_secs(3);
-/// How often the wrong hint moves to another host.
+/// The time between taking the copies and starting them, long enough for peers to recognize them as stale.
+const START_DELAY: Duration = Duration::from_secs(3);
+/// How often the false source address changes.
 const HINT_EVERY: Duration = Duration::from_secs(2);
 
 const NEW_ADDRESSES: &str = "copies of all disks start under other addresses";
@@ -54,7 +55,7 @@ impl FaultInjector {
         match std::mem::replace(&mut self.copies.stage, Stage::Running) {
             Stage::NotTaken => {
                 self.copies.stage = Stage::Taken(self.disks().map(copy_of).collect());
-                pause = AGE;
+                pause = START_DELAY;
             }
             Stage::Taken(disks) => self.start_copies(sim, disks),
             Stage::Running => self.give_wrong_hint(sim),
@@ -63,14 +64,15 @@ impl FaultInjector {
     }
 
     fn start_copies(&mut self, sim: &mut turmoil::Sim<'_>, disks: Vec<MemoryDisk>) {
-        // A clone keeps the original's addresses. Only peers can detect that, so they must stay up.
+        // A clone is a copy that is configured with the original's addresses. Only running peers can detect
+        // it, so clones are used only in runs that never stop a replica.
         let is_clone = self.targets.breaks_only_liveness;
         let originals: Vec<_> = self.targets.hosts.iter().map(|target| target.name).collect();
         let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };
         let list: Vec<MemberConfig> = originals
             .iter()
             .zip(hosts)
-            .map(|(name, host)| listed(name, host))
+            .map(|(name, host)| member_config(name, host))
             .collect();
         for ((name, host), disk) in originals.iter().copied().zip(HOSTS).zip(disks) {
             let (list, oracle) = (list.clone(), self.targets.oracle.clone());

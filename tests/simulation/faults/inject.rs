@@ -12,10 +12,9 @@ use super::{CONGESTED_BYTES_PER_SECOND, FaultInjector, FaultKind, SLOW, WIPED};
 const CLOCK_AHEAD_MS: i64 = 1_500;
 const CLOCK_BEHIND_MS: i64 = 10_000;
 
-/// The lowest random roll (0 to 99) that selects a fault of the liveness (crash detection) links.
-const LINKS: u32 = 67;
-/// The lowest roll that selects a congested link.
-const CONGESTION: u32 = 58;
+/// The lowest random rolls (0 to 99) that select a liveness (crash detection) link fault, and congestion.
+const LIVENESS_ROLL: u32 = 67;
+const CONGESTION_ROLL: u32 = 58;
 
 impl FaultInjector {
     pub(super) fn inject_random_fault(&mut self, sim: &mut turmoil::Sim<'_>, now: Duration) {
@@ -28,19 +27,19 @@ impl FaultInjector {
         let mut until = now + Duration::from_millis(self.rng.random_range(100..2_500));
         let down = self.active.iter().filter_map(|(_, fault)| fault.down()).count();
         let is_down = self.active.iter().any(|(_, fault)| fault.down() == Some(host));
-        let has = |kind: fn(FaultKind) -> bool| self.active.iter().any(|(_, fault)| kind(*fault));
-        let skips_network_faults = self.targets.has_reliable_network || has(FaultKind::affects_network);
-        let links_are_broken = has(|fault| matches!(fault, FaultKind::Links));
-        let disk_is_broken = has(FaultKind::affects_disks);
-        let clock_is_wrong = has(|fault| matches!(fault, FaultKind::Clock(_)));
+        let is_active = |kind: fn(FaultKind) -> bool| self.active.iter().any(|(_, fault)| kind(*fault));
+        let skips_network_faults = self.targets.has_reliable_network || is_active(FaultKind::affects_network);
+        let links_are_broken = is_active(|fault| matches!(fault, FaultKind::LivenessLinks));
+        let disk_is_broken = is_active(FaultKind::affects_disks);
+        let clock_is_wrong = is_active(|fault| matches!(fault, FaultKind::Clock(_)));
         // Occasionally take several replicas down at once. The cluster may then be unavailable, but must lose
         // nothing.
         let may_stop = !is_down && (down == 0 || self.rng.random_range(0..5) == 0);
         let roll = if self.targets.breaks_only_liveness {
-            LINKS
+            LIVENESS_ROLL
         } else if self.targets.has_large_values && self.injected.is_empty() {
             // Every run with large values starts with a congested link.
-            CONGESTION
+            CONGESTION_ROLL
         } else {
             self.rng.random_range(0..100)
         };
@@ -52,7 +51,7 @@ impl FaultInjector {
                     sim.hold(name, other);
                 }
                 until = now + Duration::from_millis(self.rng.random_range(60..250));
-                (format!("{name} is briefly silent"), FaultKind::Held(host))
+                (format!("{name} is briefly silent"), FaultKind::Delayed(host))
             }
             0..=21 if may_stop => {
                 self.kill(sim, host);
@@ -85,7 +84,7 @@ impl FaultInjector {
                 }
                 (self.partition_at_random(sim, host), FaultKind::Cut)
             }
-            CONGESTION..=64 if !skips_network_faults && self.targets.has_large_values => {
+            CONGESTION_ROLL..=64 if !skips_network_faults && self.targets.has_large_values => {
                 self.targets
                     .rules
                     .limit(sim.lookup(name), CONGESTED_BYTES_PER_SECOND);
@@ -98,14 +97,16 @@ impl FaultInjector {
                 }
                 (
                     format!("messages between {name} and the other replicas are delayed"),
-                    FaultKind::Held(host),
+                    FaultKind::Delayed(host),
                 )
             }
             61..=66 if !skips_network_faults => {
                 sim.set_max_message_latency(SLOW);
                 ("the network is slow".to_owned(), FaultKind::Slow)
             }
-            LINKS..=78 if !links_are_broken => (self.break_links(sim, host), FaultKind::Links),
+            LIVENESS_ROLL..=78 if !links_are_broken => {
+                (self.break_links(sim, host), FaultKind::LivenessLinks)
+            }
             79..=80 if !disk_is_broken => {
                 let sync = Duration::from_millis(self.rng.random_range(50..800));
                 (self.slow_down_disks(sync), FaultKind::SlowDisks)

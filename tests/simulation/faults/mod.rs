@@ -23,15 +23,14 @@ use copies::Copies;
 use slow_disks::SlowPeriod;
 
 /// The time of the first fault, by which the cluster has formed.
-const FIRST_AT: Duration = Duration::from_secs(2);
+const FIRST_FAULT_AT: Duration = Duration::from_secs(2);
 /// The maximum message latency while the network is slow.
 const SLOW: Duration = Duration::from_millis(90);
-/// The bandwidth of a congested link.
 const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
-/// The name under which a power loss of all replicas is counted. Each gets a [`FaultKind::PowerLost`].
+/// The name under which a power loss of all replicas is counted. Each host gets a [`FaultKind::PowerLost`].
 const BLACKOUT: &str = "power cut of all replicas at once";
 /// The name under which a wiped volume is counted. It comes with a [`FaultKind::Killed`].
 const WIPED: &str = "volume lost";
@@ -43,7 +42,7 @@ pub(crate) struct Targets {
     pub(crate) clients: Vec<String>,
     pub(crate) rules: Rules,
     pub(crate) oracle: Oracle,
-    /// The maximum message latency of a healthy network.
+    /// The maximum message latency while the network is healthy.
     pub(crate) latency_max: Duration,
     /// This run has no network faults.
     pub(crate) has_reliable_network: bool,
@@ -51,7 +50,7 @@ pub(crate) struct Targets {
     pub(crate) breaks_only_liveness: bool,
     /// Large values are written in this run, so links can get congested.
     pub(crate) has_large_values: bool,
-    /// The faults begin with a [`SlowPeriod`].
+    /// The first fault is a [`SlowPeriod`], in which all disks are slow.
     pub(crate) has_slow_period: bool,
 }
 
@@ -62,17 +61,14 @@ pub(crate) struct Target {
     pub(crate) stop: watch::Sender<bool>,
     /// How far the host's wall clock is ahead.
     pub(crate) clock_ahead_ms: Arc<AtomicI64>,
-    /// Why the replica exited by itself, if it has.
     pub(crate) exit_reason: Arc<Mutex<Option<ExitReason>>>,
 }
 
 /// Why a replica exited by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExitReason {
-    /// Its disk failed.
     DiskFailed,
-    /// It was removed from the cluster.
-    Removed,
+    RemovedFromCluster,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,25 +82,23 @@ enum FaultKind {
     /// Messages between replicas, and perhaps clients, are lost.
     Cut,
     /// Messages between replicas are delayed until the fault ends.
-    Held(usize),
+    Delayed(usize),
     /// All messages have high latency.
     Slow,
     /// One replica's calls to its peers share a link with little bandwidth.
     Congested,
     /// Liveness links, over which replicas detect each other's crashes, are silent or are refused.
-    Links,
+    LivenessLinks,
     /// The disk does not respond until the fault ends.
     Stalled(usize),
-    /// Every sync on every replica is slow.
     SlowDisks,
     /// The process appears frozen to the others: its messages are held and its disk is stalled.
     Paused(usize),
-    /// Writes to the disk fail.
     DiskFails(usize),
     /// The wall clock is wrong.
     Clock(usize),
-    /// All disks stall, and then all hosts lose power. Nothing that was not synced may have been
-    /// acknowledged.
+    /// All disks stall, and then all hosts lose power. This exposes writes that were acknowledged before they
+    /// were synced.
     StallBeforeBlackout,
 }
 
@@ -116,10 +110,10 @@ impl FaultKind {
             Self::PowerLost(_) => "power cut: a write is torn, and unsynced data is lost",
             Self::Stopping(_) => "graceful shutdown",
             Self::Cut => "partition: full, partial or one-way",
-            Self::Held(_) => "messages held",
+            Self::Delayed(_) => "messages held",
             Self::Slow => "network slow",
             Self::Congested => "link congested",
-            Self::Links => "liveness links silent, or refused by a live process",
+            Self::LivenessLinks => "liveness links silent, or refused by a live process",
             Self::Stalled(_) => "disk stalls",
             Self::SlowDisks => "all disks slow",
             Self::Paused(_) => "process frozen",
@@ -146,19 +140,23 @@ impl FaultKind {
     fn affects_network(self) -> bool {
         matches!(
             self,
-            Self::PowerLost(_) | Self::Cut | Self::Held(_) | Self::Slow | Self::Congested | Self::Paused(_)
+            Self::PowerLost(_)
+                | Self::Cut
+                | Self::Delayed(_)
+                | Self::Slow
+                | Self::Congested
+                | Self::Paused(_)
         )
     }
 }
 
-/// Picks, injects and heals faults.
 pub(crate) struct FaultInjector {
     targets: Targets,
     rng: StdRng,
     next: Duration,
     /// The active faults, each with the time at which it heals.
     active: Vec<(Duration, FaultKind)>,
-    /// The number of injected faults of each kind.
+    /// The number of injected faults, by description.
     pub(crate) injected: BTreeMap<&'static str, u64>,
     /// At most one volume is wiped in a run, because a second could lose acknowledged writes.
     may_wipe: bool,
@@ -171,11 +169,11 @@ impl FaultInjector {
     pub(crate) fn new(seed: u64, targets: Targets, may_wipe: bool) -> Self {
         targets
             .oracle
-            .invariants(|all| all.counts_elections = targets.has_slow_period);
+            .invariants(|all| all.forbids_transfers = targets.has_slow_period);
         let mut faults = Self {
             targets,
             rng: StdRng::seed_from_u64(seed),
-            next: FIRST_AT,
+            next: FIRST_FAULT_AT,
             active: Vec::new(),
             injected: BTreeMap::new(),
             may_wipe,
@@ -244,7 +242,6 @@ impl FaultInjector {
             .collect()
     }
 
-    /// Returns the host that most recently served as the leader.
     fn leader(&self) -> Option<usize> {
         let leader = self.targets.oracle.leader()?;
         self.targets.hosts.iter().position(|target| target.name == leader)
@@ -298,7 +295,7 @@ impl FaultInjector {
                     }
                 }
             }
-            FaultKind::Held(host) => {
+            FaultKind::Delayed(host) => {
                 self.note(sim, "the delayed messages arrive");
                 for other in self.others(host, false) {
                     sim.release(self.name(host), other);
@@ -312,7 +309,7 @@ impl FaultInjector {
                 self.note(sim, "the link has its bandwidth again");
                 self.targets.rules.clear_limit();
             }
-            FaultKind::Links => {
+            FaultKind::LivenessLinks => {
                 self.note(sim, "liveness links heal");
                 self.targets.rules.clear_links();
             }

@@ -16,9 +16,9 @@ impl FaultInjector {
         }
     }
 
-    /// On a client's link, a partition only delays the bytes, as retransmission does. The simulator never
-    /// resends a lost segment, so one direction would stay dead while the other works, which TCP does not
-    /// allow. Replicas ping in both directions and reconnect, but a client may pause for hours.
+    /// Returns whether either host is a client. A partition of such a link delays bytes instead of dropping
+    /// them: the simulator never retransmits, so a drop would leave the connection dead in one direction,
+    /// unlike real TCP. Replicas detect that by pings and reconnect, but a client might wait for hours.
     fn is_client_link(&self, one: &str, other: &str) -> bool {
         self.targets
             .clients

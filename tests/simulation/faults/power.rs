@@ -12,13 +12,13 @@ impl FaultInjector {
         self.note(sim, &format!("{} starts again", self.name(host)));
         let target = &self.targets.hosts[host];
         target.stop.send_replace(false);
-        self.targets.rules.process(sim.lookup(target.name), true);
+        self.targets.rules.set_running(sim.lookup(target.name), true);
         sim.bounce(target.name);
     }
 
     pub(super) fn kill(&self, sim: &mut turmoil::Sim<'_>, host: usize) {
         let target = &self.targets.hosts[host];
-        self.targets.rules.process(sim.lookup(target.name), false);
+        self.targets.rules.set_running(sim.lookup(target.name), false);
         target.disk.crash_in_flight();
         sim.crash(target.name);
     }
@@ -36,8 +36,8 @@ impl FaultInjector {
     pub(super) fn all_lose_power(&mut self, sim: &mut turmoil::Sim<'_>) {
         for host in 0..self.targets.hosts.len() {
             self.lose_power(sim, host);
-            let back = sim.elapsed() + Duration::from_millis(self.rng.random_range(100..1_500));
-            self.active.push((back, FaultKind::PowerLost(host)));
+            let restart_at = sim.elapsed() + Duration::from_millis(self.rng.random_range(100..1_500));
+            self.active.push((restart_at, FaultKind::PowerLost(host)));
         }
         self.count(BLACKOUT);
         self.note(sim, "all replicas lose power");
@@ -56,10 +56,10 @@ impl FaultInjector {
         };
         if !self.active.iter().any(|(_, fault)| fault.down() == Some(host)) {
             self.kill(sim, host);
-            let back = sim.elapsed() + Duration::from_millis(self.rng.random_range(50..500));
-            self.active.push((back, FaultKind::Killed(host)));
+            let restart_at = sim.elapsed() + Duration::from_millis(self.rng.random_range(50..500));
+            self.active.push((restart_at, FaultKind::Killed(host)));
         }
-        if exit_reason == ExitReason::Removed {
+        if exit_reason == ExitReason::RemovedFromCluster {
             self.note(sim, &format!("{} gets an empty volume", self.name(host)));
             self.targets.hosts[host].disk.wipe();
         }

@@ -13,8 +13,8 @@ use super::{FaultInjector, FaultKind};
 /// The extra latency of each sync, which is several election timeouts of the `lan` profile.
 const SYNC_MS: Range<u64> = 500..700;
 /// The period lasts for this many syncs: a few for an election, and more for the writes after it.
-const SYNCS: u32 = 16;
-/// A write must be acknowledged within this many syncs of the period's end.
+const PERIOD_SYNCS: u32 = 16;
+/// At least one write must be acknowledged in the final part of the period, which lasts this many syncs.
 const LAST_SYNCS: u32 = 5;
 /// The most elections allowed after the leader is killed. Each candidate with a stale log can lose one.
 const ELECTIONS_AFTER_KILL_MAX: u64 = 3;
@@ -23,11 +23,10 @@ const ELECTIONS_AFTER_KILL_MAX: u64 = 3;
 pub(super) struct SlowPeriod {
     sync: Duration,
     until: Duration,
-    /// The term at the beginning.
-    term: u64,
+    initial_term: u64,
     kills_leader_at: Option<Duration>,
     elections_max: u64,
-    /// The number of acknowledged writes when the last syncs began.
+    /// The number of acknowledged writes when the final part of the period (`LAST_SYNCS`) began.
     acknowledged: Option<u64>,
 }
 
@@ -41,7 +40,7 @@ impl FaultInjector {
     pub(super) fn begin_slow_period(&mut self, sim: &turmoil::Sim<'_>) {
         let now = sim.elapsed();
         let sync = Duration::from_millis(self.rng.random_range(SYNC_MS));
-        let until = now + sync * SYNCS;
+        let until = now + sync * PERIOD_SYNCS;
         let what = self.slow_down_disks(sync);
         self.note(sim, &what);
         self.count(FaultKind::SlowDisks.description());
@@ -49,7 +48,7 @@ impl FaultInjector {
         self.slow_period = Some(SlowPeriod {
             sync,
             until,
-            term: self.term(),
+            initial_term: self.highest_term(),
             kills_leader_at: self.rng.random_bool(0.5).then_some(now + sync * 2),
             elections_max: 0,
             acknowledged: None,
@@ -78,8 +77,8 @@ impl FaultInjector {
             self.slow_period = Some(period);
             return true;
         }
-        oracle.invariants(|all| all.counts_elections = false);
-        let elections = self.term() - period.term;
+        oracle.invariants(|all| all.forbids_transfers = false);
+        let elections = self.highest_term() - period.initial_term;
         if elections > period.elections_max {
             oracle.violation(format!("{elections} elections while all disks were slow"));
         }
@@ -89,8 +88,7 @@ impl FaultInjector {
         false
     }
 
-    /// The highest term on any disk.
-    fn term(&self) -> u64 {
+    fn highest_term(&self) -> u64 {
         let votes = self.disks().filter_map(|disk| disk.durable_log().1.vote);
         votes.map(|vote| vote.term.0).max().unwrap_or(0)
     }

@@ -27,17 +27,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(context: &ClientContext) {
-    let (mut number, mut finished) = (0_u8, 0);
+    let (mut fill_byte, mut finished) = (0_u8, 0);
     while now() < phases::load_until() {
-        number = number.wrapping_add(1);
+        fill_byte = fill_byte.wrapping_add(1);
         let must_succeed = now() >= must_succeed_from();
-        let outcome = timeout(ROUND_TIMEOUT, round(context, number)).await;
+        let outcome = timeout(ROUND_TIMEOUT, round(context, fill_byte)).await;
         match outcome.unwrap_or_else(|_| Err(Status::deadline_exceeded("the round timed out"))) {
             Ok(()) => finished += 1,
             Err(status) if must_succeed => {
-                context.violation(format!("bulk work fails: {}", status.message()))
+                context.violation(format!("a bulk round failed: {}", status.message()))
             }
-            Err(_) => context.oracle.unknown(),
+            Err(_) => context.oracle.count_failed_call(),
         }
         sleep(between_ms(200, 1_500)).await;
     }
@@ -57,9 +57,9 @@ async fn any_replica(context: &ClientContext) -> Result<KvClient<Channel>, Statu
 }
 
 /// Writes all keys, compacts, reads them back with both a unary and a streaming range, and deletes them.
-async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
+async fn round(context: &ClientContext, fill_byte: u8) -> Result<(), Status> {
     let key = |index: usize| format!("bulk/{index:03}");
-    let value = vec![number; VALUE_BYTES];
+    let value = vec![fill_byte; VALUE_BYTES];
     let put = |index| RequestOp {
         request: Some(Request::RequestPut(PutRequest {
             key: key(index).into(),
@@ -88,7 +88,7 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
             context.violation(format!("{what} at revision {revision} is wrong"));
         }
     };
-    let is_written = |pairs: &[KeyValue]| {
+    let matches_write = |pairs: &[KeyValue]| {
         let is_same = |(index, kv): (usize, &KeyValue)| {
             kv.key == key(index) && kv.value == value && kv.mod_revision == revision
         };
@@ -102,18 +102,18 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
     };
     let mut reader = any_replica(context).await?;
     check(
-        "a list",
-        is_written(&reader.range(all(revision)).await?.get_ref().kvs),
+        "a range",
+        matches_write(&reader.range(all(revision)).await?.get_ref().kvs),
     );
     match reader.range(all(revision - 1)).await {
         Err(status) if status.code() != Code::OutOfRange => return Err(status),
-        compacted => check("a list before the compaction", compacted.is_err()),
+        compacted => check("a compacted range", compacted.is_err()),
     }
     let (mut stream, mut pairs) = (reader.range_stream(all(revision)).await?.into_inner(), Vec::new());
     while let Some(message) = stream.message().await? {
         pairs.extend(message.range_response.unwrap_or_default().kvs);
     }
-    check("a streamed list", is_written(&pairs));
+    check("a streamed range", matches_write(&pairs));
 
     let delete = DeleteRangeRequest {
         key: "bulk/".into(),
@@ -125,8 +125,8 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
     let is_replaced = deleted.prev_kvs.iter().all(|kv| kv.mod_revision > revision);
     let is_complete = deleted.prev_kvs.len() as i64 == deleted.deleted;
     check(
-        "the previous values",
-        is_complete && (is_replaced || is_written(&deleted.prev_kvs)),
+        "a deletion's prev_kvs",
+        is_complete && (is_replaced || matches_write(&deleted.prev_kvs)),
     );
     Ok(())
 }

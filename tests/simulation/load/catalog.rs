@@ -58,7 +58,7 @@ pub(crate) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
         serial: 0,
         counter: 0,
         own_names: Vec::new(),
-        renamed: None,
+        rename_state: None,
     };
     while let Err(error) = actor
         .client
@@ -110,7 +110,7 @@ struct CatalogClient {
     counter: u64,
     own_names: Vec<String>,
     /// The collection that this client renames repeatedly: its number, and how often it has been renamed.
-    renamed: Option<(u64, u64)>,
+    rename_state: Option<(u64, u64)>,
 }
 
 impl CatalogClient {
@@ -124,7 +124,7 @@ impl CatalogClient {
         match outcome {
             Ok(_) => self.note(what),
             Err(error) => {
-                self.oracle.unknown();
+                self.oracle.count_failed_call();
                 self.note(&format!("{what} failed: {}", one_line(error)));
                 // Every request here is valid, so a rejection means that a write was duplicated or lost.
                 if !matches!(error, Error::Unavailable { .. }) {
@@ -142,14 +142,14 @@ impl CatalogClient {
     async fn random_call(&mut self) -> bool {
         match entropy::random_u64() % 100 {
             0..=29 => self.create().await,
-            30..=36 => self.drop_one().await,
+            30..=36 => self.drop_partition().await,
             37..=52 => self.increment().await,
             53..=60 => self.rename().await,
             61..=67 => self.allocate().await,
             68..=75 => self.take_timestamps().await,
             76..=85 => self.read_counters().await,
             86..=98 => self.read_name().await,
-            _ if self.oracle.invariants(|all| all.counts_elections) => self.read_name().await,
+            _ if self.oracle.invariants(|all| all.forbids_transfers) => self.read_name().await,
             _ => self.transfer().await,
         }
     }
@@ -179,7 +179,7 @@ impl CatalogClient {
         self.record_outcome(&format!("create {name}"), &outcome)
     }
 
-    async fn drop_one(&mut self) -> bool {
+    async fn drop_partition(&mut self) -> bool {
         if self.own_names.is_empty() {
             return true;
         }
@@ -208,7 +208,7 @@ impl CatalogClient {
         };
         let outcome = self.client.root().alter_collection(request).await;
         match &outcome {
-            Ok(_) => self.oracle.counted(&key, value),
+            Ok(_) => self.oracle.incremented(&key, value),
             Err(_) => self.counter += 1,
         }
         self.record_outcome(&format!("increment {key} {value}"), &outcome)
@@ -217,7 +217,7 @@ impl CatalogClient {
     /// Renames this client's collection once more. A duplicated rename would fail to find the old name.
     async fn rename(&mut self) -> bool {
         let name = |serial: u64, step: u64| format!("w{}_{serial}_{step}", self.number);
-        let Some((serial, step)) = self.renamed else {
+        let Some((serial, step)) = self.rename_state else {
             self.serial += 1;
             let serial = self.serial;
             let outcome = self
@@ -226,7 +226,7 @@ impl CatalogClient {
                 .create_collection(collection(name(serial, 0)))
                 .await;
             if outcome.is_ok() {
-                self.renamed = Some((serial, 0));
+                self.rename_state = Some((serial, 0));
             }
             return self.record_outcome(&format!("create renamed collection {serial}"), &outcome);
         };
@@ -236,13 +236,13 @@ impl CatalogClient {
             ..v1::RenameCollectionRequest::default()
         };
         let outcome = self.client.root().rename_collection(request).await;
-        self.renamed = outcome.is_ok().then_some((serial, step + 1));
+        self.rename_state = outcome.is_ok().then_some((serial, step + 1));
         self.record_outcome(&format!("rename {serial} to {}", step + 1), &outcome)
     }
 
     async fn allocate(&self) -> bool {
         let count = 1 + entropy::random_u64() % 5;
-        // `allocate` sends a dedicated write. `take` shares one write among all callers of this client.
+        // `allocate` sends its own request, while `take` batches the concurrent callers of this client.
         let outcome = match count % 2 {
             0 => self.client.ids().allocate(count).await,
             _ => self.client.ids().take(count).await,

@@ -13,8 +13,7 @@ use tokio::time::sleep;
 use super::{between_ms, now, one_line};
 use crate::oracle::Oracle;
 
-/// The field id of every binlog file.
-const FIELD: u64 = 100;
+const BINLOG_FIELD_ID: u64 = 100;
 const BYTES_PER_ROW: u64 = 64;
 
 /// The channels that a data node consumes. Dropping this stops all consumers.
@@ -31,7 +30,7 @@ impl Drop for Consumer {
 }
 
 impl Consumers {
-    pub(super) fn begin(&self, channel: Channel) {
+    pub(super) fn begin(&self, channel: ChannelConsumer) {
         let key = (channel.collection, channel.shard);
         let task = Consumer(tokio::spawn(channel.consume()));
         self.0
@@ -52,18 +51,17 @@ impl Consumers {
     }
 }
 
-/// The consumer of one channel.
-pub(super) struct Channel {
+pub(super) struct ChannelConsumer {
     pub(super) client: Client,
     pub(super) oracle: Oracle,
     pub(super) fence: Fence,
-    /// The session id and epoch of the node's previous session. `fence` has those of the current session.
+    /// A fence is a session's id and epoch, sent as a fencing token. This one is from the previous session.
     pub(super) previous_fence: Option<Fence>,
     pub(super) collection: u64,
     pub(super) shard: u32,
 }
 
-impl Channel {
+impl ChannelConsumer {
     async fn consume(self) {
         loop {
             sleep(between_ms(100, 600)).await;
@@ -92,9 +90,9 @@ impl Channel {
                 self.write(segment, rows).await?;
             } else if segment.state() != v1::SegmentState::Growing {
                 // The flush is rejected while allocated rows may still arrive.
-                let mut saved = saved(segment, None);
-                saved.set_state(v1::SegmentState::Flushed);
-                self.save(self.fence, saved).await?;
+                let mut report = segment_report(segment, None);
+                report.set_state(v1::SegmentState::Flushed);
+                self.save(self.fence, report).await?;
             }
             if entropy::random_u64().is_multiple_of(8) {
                 self.report_with_stale_epoch(segment).await?;
@@ -106,17 +104,17 @@ impl Channel {
     async fn write(&self, segment: &v1::Segment, rows: u64) -> Result<(), Error> {
         let id = self.client.ids().take(1).await?.start;
         self.rows(|tracker| tracker.reported(id, rows));
-        let saved = saved(segment, Some((id, rows)));
+        let report = segment_report(segment, Some((id, rows)));
         let times = 1 + entropy::random_u64() % 2;
         for _ in 0..times {
-            if self.save(self.fence, saved.clone()).await? {
+            if self.save(self.fence, report.clone()).await? {
                 self.rows(|tracker| tracker.counted(id));
             }
         }
         Ok(())
     }
 
-    /// Reports a row under an epoch that has ended, or that never belonged to this session.
+    /// Reports a row under an ended or wrong epoch. The tracker marks it as `forged`: it must never count.
     async fn report_with_stale_epoch(&self, segment: &v1::Segment) -> Result<(), Error> {
         let mut fence = self.fence;
         fence.epoch.0 -= 1;
@@ -126,7 +124,7 @@ impl Channel {
         };
         let id = self.client.ids().take(1).await?.start;
         self.rows(|tracker| tracker.forged(id));
-        if self.save(fence, saved(segment, Some((id, 1)))).await? {
+        if self.save(fence, segment_report(segment, Some((id, 1)))).await? {
             let what = format!(
                 "a report under {fence:?} was accepted; the live session is {:?}",
                 self.fence
@@ -142,14 +140,14 @@ impl Channel {
     }
 
     /// Sends a report, and returns whether the cluster accepted it.
-    async fn save(&self, fence: Fence, saved: v1::SavedSegment) -> Result<bool, Error> {
-        let segment = saved.segment_id;
+    async fn save(&self, fence: Fence, report: v1::SavedSegment) -> Result<bool, Error> {
+        let segment = report.segment_id;
         let request = v1::SaveBinlogPathsRequest {
             session_id: fence.session_id,
             epoch: fence.epoch.0,
             collection_id: self.collection,
             shard: self.shard,
-            segments: vec![saved],
+            segments: vec![report],
             request: None,
         };
         match self.client.data().save_binlog_paths(request).await {
@@ -160,8 +158,8 @@ impl Channel {
     }
 }
 
-/// Builds the report for a segment, with at most one binlog.
-fn saved(segment: &v1::Segment, binlog: Option<(u64, u64)>) -> v1::SavedSegment {
+/// Builds the report for a segment, with at most one binlog, which is given as (id, rows).
+fn segment_report(segment: &v1::Segment, binlog: Option<(u64, u64)>) -> v1::SavedSegment {
     let binlogs = binlog.map(|(id, rows)| self::binlog(id, rows));
     v1::SavedSegment {
         segment_id: segment.id,
@@ -177,7 +175,7 @@ pub(super) fn binlog(id: u64, rows: u64) -> v1::Binlog {
         kind: v1::BinlogKind::Insert.into(),
         rows,
         files: vec![v1::BinlogFile {
-            field_id: FIELD,
+            field_id: BINLOG_FIELD_ID,
             bytes: rows * BYTES_PER_ROW,
             ..Default::default()
         }],

@@ -1,6 +1,6 @@
-//! The owner of a collection, which inserts, flushes, compacts, indexes and loads it, and creates and drops
-//! other collections. Long after the faults, the collection must be flushed, indexed and loaded, with every
-//! row counted once.
+//! A simulated client that inserts into one collection, flushes, compacts, indexes and loads it, and creates
+//! and drops other collections. Long after the faults, the collection must be flushed, indexed and loaded,
+//! with every row counted once.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const PARTITIONS_MAX: usize = 3;
 /// How long the owner keeps making changes after the faults have ended.
 const CHANGES_AFTER_FAULTS: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Fewer row reports than this mean that the run tested too little.
+/// Fewer binlog reports from data nodes than this mean that the run tested too little.
 const REPORTS_MIN: usize = 10;
 
 struct Owner {
@@ -29,7 +29,7 @@ struct Owner {
     oracle: Oracle,
     collection: u64,
     partitions: Vec<u64>,
-    /// A temporary collection, which is repeatedly created and dropped.
+    /// The name of the temporary collection, while it exists.
     temporary: Option<String>,
     serial: u64,
 }
@@ -105,7 +105,7 @@ impl Owner {
 
     async fn random_change(&mut self) -> (&'static str, Result<(), Error>) {
         match entropy::random_u64() % 100 {
-            0..=59 => ("allocates rows", self.assign().await),
+            0..=59 => ("allocates rows", self.allocate_rows().await),
             60..=69 => ("flushes", self.flush().await),
             70..=81 => ("compacts", self.compact().await),
             82..=87 => {
@@ -117,7 +117,7 @@ impl Owner {
         }
     }
 
-    async fn assign(&self) -> Result<(), Error> {
+    async fn allocate_rows(&self) -> Result<(), Error> {
         let draw = entropy::random_u64();
         let index = usize::try_from(draw % self.partitions.len() as u64).unwrap_or(0);
         let wanted = v1::WantedRows {
@@ -160,8 +160,8 @@ impl Owner {
             name: format!("p{}", self.serial),
             ..Default::default()
         };
-        let made = self.client.root().create_partition(request).await?;
-        self.partitions.push(made.partition_id);
+        let created = self.client.root().create_partition(request).await?;
+        self.partitions.push(created.partition_id);
         Ok(())
     }
 
@@ -173,11 +173,11 @@ impl Owner {
                 ..Default::default()
             };
             self.client.query().release_collection(release).await?;
-            let drop_it = v1::DropCollectionRequest {
+            let request = v1::DropCollectionRequest {
                 name,
                 ..Default::default()
             };
-            return self.client.root().drop_collection(drop_it).await.map(drop);
+            return self.client.root().drop_collection(request).await.map(drop);
         }
         self.serial += 1;
         let name = format!("passing{}", self.serial);
@@ -202,11 +202,11 @@ impl Owner {
         };
         let inputs: Vec<&v1::Segment> = flushed.iter().filter(is_same_shard).take(2).collect();
         let new = self.client.ids().allocate(2).await?;
-        let (segment, log) = (new.start, new.start + 1);
+        let (segment, binlog_id) = (new.start, new.start + 1);
         let logs = || inputs.iter().flat_map(|input| &input.binlogs);
         let rows = logs().map(|log| log.rows).sum();
         let merged = logs().map(|log| log.id).collect();
-        self.rows(|tracker| tracker.merged(log, merged));
+        self.rows(|tracker| tracker.merged(binlog_id, merged));
         let input = |input: &&v1::Segment| v1::CompactionInput {
             segment_id: input.id,
             version: input.version,
@@ -217,7 +217,7 @@ impl Owner {
             inputs: inputs.iter().map(input).collect(),
             outputs: vec![v1::CompactionOutput {
                 segment_id: segment,
-                binlogs: vec![binlog(log, rows)],
+                binlogs: vec![binlog(binlog_id, rows)],
             }],
         };
         self.client.data().complete_compaction(request).await.map(drop)

@@ -1,5 +1,5 @@
-//! Large values, written at each replica, so that appends and snapshots take many packets and fill a
-//! congested link.
+//! Writes large values at each replica, so that appends and snapshots take many packets and fill a congested
+//! link.
 
 use std::time::Duration;
 
@@ -14,11 +14,10 @@ use crate::oracle::Oracle;
 use crate::phases;
 
 const BYTES_MAX: u64 = 600_000;
-/// A replica that has just started may not be a member yet.
+/// The delay before the first write, because a replica that has just started may not be a member yet.
 const STARTUP: Duration = Duration::from_secs(2);
 
-/// Writes until the load ends, and never returns. The replicas' digests show whether all have the same
-/// values.
+/// Writes until the workload ends, and never returns. The oracle checks the values through state digests.
 pub(crate) async fn large_values(name: &'static str, replica: &Replica, oracle: &Oracle) {
     sleep(STARTUP).await;
     while now() < phases::load_until() {

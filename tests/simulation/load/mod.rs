@@ -23,12 +23,11 @@ use super::phases::{self, now};
 pub(crate) use catalog::{CLIENTS, READERS, run as client};
 pub(crate) use large_values::large_values;
 
-/// The number of hosts that run workers.
 pub(crate) const WORKER_HOSTS: usize = 2;
 /// A client abandons a call after this long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a client host needs: the cluster's addresses, its view of the network, and the oracle.
+/// What a client host needs: the cluster's addresses, its view of the network, and the oracle (checker).
 #[derive(Clone)]
 pub(crate) struct ClientContext {
     /// The replicas' addresses.
@@ -66,7 +65,6 @@ pub(crate) async fn owner(context: ClientContext, changes_members: bool) -> turm
     Ok(owned?)
 }
 
-/// Runs the etcd clients.
 pub(crate) async fn etcd(context: ClientContext, compacts: bool) -> turmoil::Result {
     if compacts {
         bulk::run(&context).await
@@ -76,7 +74,7 @@ pub(crate) async fn etcd(context: ClientContext, compacts: bool) -> turmoil::Res
     Ok(())
 }
 
-/// Runs a host with workers and a candidate for a role.
+/// Runs a host with workers and a candidate for a role (a leased, exclusive lock).
 pub(crate) async fn worker_host(number: usize, context: ClientContext) -> turmoil::Result {
     tokio::join!(workers::run(number, &context), roles::run(number, &context));
     Ok(())
@@ -88,7 +86,6 @@ fn must_succeed_from() -> Duration {
     phases::faults_end() + Duration::from_secs(5)
 }
 
-/// Returns a random duration in this range.
 fn between_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + entropy::random_u64() % (most - least))
 }

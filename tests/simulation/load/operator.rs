@@ -1,5 +1,5 @@
-//! The operator, which occasionally removes a voter, and promotes replicas that have rejoined with an empty
-//! volume.
+//! A simulated administrator, who occasionally removes a voter, and promotes replicas that have rejoined with
+//! an empty volume.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
                 ..Default::default()
             }
         } else if changes_members && members.len() == context.seeds.len() && now() < removes_until {
-            let any = entropy::random_u64() % members.len() as u64;
-            let remove = members[usize::try_from(any).unwrap_or(0)].node_id;
+            let index = entropy::random_u64() % members.len() as u64;
+            let remove = members[usize::try_from(index).unwrap_or(0)].node_id;
             v1::ChangeMembersRequest {
                 remove: vec![remove],
                 force: true,
@@ -48,11 +48,11 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
     }
     let members = client.members();
     let voters = members.iter().filter(|member| member.voter).count();
-    let all = context.seeds.len();
-    if (voters, members.len()) != (all, all) {
+    let replicas = context.seeds.len();
+    if (voters, members.len()) != (replicas, replicas) {
         let member_count = members.len();
         context.violation(format!(
-            "long after the faults {voters} of {member_count} members vote; there are {all} replicas"
+            "long after the faults {voters} of {member_count} members vote; there are {replicas} replicas"
         ));
     }
     client.close().await;

@@ -47,7 +47,7 @@ async fn campaign(number: usize, client: &Client, context: &ClientContext) {
             sleep(between_ms(100, 300)).await;
             continue;
         };
-        let disturb = async {
+        let random_actions = async {
             loop {
                 sleep(between_ms(1_000, 3_000)).await;
                 match entropy::random_u64() % 3 {
@@ -60,14 +60,14 @@ async fn campaign(number: usize, client: &Client, context: &ClientContext) {
         };
         tokio::select! {
             biased;
-            () = follow(&name, &candidate, context) => {}
-            () = disturb => context.note(&format!("{name} crashes")),
+            () = record_grants(&name, &candidate, context) => {}
+            () = random_actions => context.note(&format!("{name} crashes")),
         }
     }
 }
 
-/// Records the candidate's grants, and releases a grant as soon as it is no longer active.
-async fn follow(name: &str, candidate: &Candidate, context: &ClientContext) {
+/// Records each grant (tenure of the role), and releases it as soon as it is no longer active.
+async fn record_grants(name: &str, candidate: &Candidate, context: &ClientContext) {
     let mut states = candidate.state();
     loop {
         let state = *states.borrow_and_update();
@@ -75,7 +75,7 @@ async fn follow(name: &str, candidate: &Candidate, context: &ClientContext) {
             let deadline = now() + Instant::from_std(grant.deadline).duration_since(Instant::now());
             let held = context
                 .oracle
-                .invariants(|all| all.grants.held(grant.token, now(), deadline));
+                .invariants(|all| all.grants.record(grant.token, now(), deadline));
             context.oracle.check(held);
         } else if let Some(grant) = state.grant() {
             context.note(&format!("{name} releases the role"));

@@ -11,7 +11,7 @@ use quorate_client::{Client, Error, Fence, HandlerError, Taken, Worker, WorkerSt
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
-use super::channel::{Channel, Consumers};
+use super::channel::{ChannelConsumer, Consumers};
 use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
 use crate::invariants::exclusive;
 use crate::oracle::Oracle;
@@ -23,7 +23,6 @@ const KINDS: [v1::WorkerKind; 3] = [
     v1::WorkerKind::IndexNode,
 ];
 const TTL: Duration = Duration::from_secs(3);
-/// How long a worker waits for its drain to complete.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const FAIL_ONE_IN: u64 = 30;
 /// Returns the time at which the workers stop. They outlive the clients that wait for their results.
@@ -66,7 +65,7 @@ struct WorkerProcess {
     client: Client,
     oracle: Oracle,
     previous_fence: Option<Fence>,
-    /// This session's id and epoch, set by the first assignment.
+    /// This session's fencing token (its id and epoch), set by the first assignment.
     fence: OnceLock<Fence>,
     /// Whether the simulated process has ended. Its late callbacks are ignored.
     has_ended: AtomicBool,
@@ -98,24 +97,24 @@ async fn run_process(
     };
     context.note(&format!("{name} runs with {fence:?}"));
     let mut states = worker.state();
-    let ends = now() + between_ms(1_000, 12_000);
-    let ends = if ends < phases::faults_end() {
-        ends
+    let ends_at = now() + between_ms(1_000, 12_000);
+    let ends_at = if ends_at < phases::faults_end() {
+        ends_at
     } else {
         stop_time()
     };
-    let over = states.wait_for(|state| state.is_over());
-    let over = timeout(ends.saturating_sub(now()), over).await;
-    let how = match over {
+    let session_end = states.wait_for(|state| state.is_over());
+    let session_end = timeout(ends_at.saturating_sub(now()), session_end).await;
+    let how = match session_end {
         Ok(state) => {
             if state.is_ok_and(|state| *state == WorkerState::Fenced) {
                 let result = context.oracle.invariants(|all| all.sessions.fenced(name, now()));
                 context.oracle.check(result);
             }
-            "has no session any more".to_owned()
+            "lost its session".to_owned()
         }
         Err(_) => match entropy::random_u64() % 4 {
-            0 => format!("is drained: {:?} left", worker.drain(DRAIN_TIMEOUT).await.ok()),
+            0 => format!("drained: {:?} items left", worker.drain(DRAIN_TIMEOUT).await.ok()),
             1 => format!("is closed: {}", worker.close().await.is_ok()),
             _ => {
                 process.end(fence);
@@ -160,7 +159,7 @@ impl WorkerProcess {
         sleep(between_ms(1, 60)).await;
         let fails = entropy::random_u64().is_multiple_of(FAIL_ONE_IN);
         if work.kind() == v1::WorkKind::DataChannel && !fails {
-            self.consumers.begin(Channel {
+            self.consumers.begin(ChannelConsumer {
                 client: self.client.clone(),
                 oracle: self.oracle.clone(),
                 fence,
