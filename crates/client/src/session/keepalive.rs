@@ -195,7 +195,7 @@ impl KeepaliveTask {
             match attempt {
                 Attempt::Attached(attached) if self.is_same_session(&attached.opened) => {
                     self.tracker
-                        .opened(attached.sent, Duration::from_millis(attached.opened.ttl_ms));
+                        .on_opened(attached.sent, Duration::from_millis(attached.opened.ttl_ms));
                     self.publish();
                     return Some(attached);
                 }

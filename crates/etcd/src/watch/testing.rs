@@ -108,7 +108,7 @@ pub(super) fn from_now(key: &str, range_end: &str) -> WatchCreateRequest {
 pub(super) fn from_rev(key: &str, range_end: &str, start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest {
         start_revision,
-        ..on(key, range_end)
+        ..from_now(key, range_end)
     }
 }
 

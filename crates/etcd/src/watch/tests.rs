@@ -110,7 +110,7 @@ async fn filters_and_prev_kv_apply_per_watch() {
     let mut client = fixture.client();
     let filtered = |filter: FilterType| WatchCreateRequest {
         filters: vec![filter as i32],
-        ..on("a", "")
+        ..from_now("a", "")
     };
     client.create(filtered(FilterType::Noput)).await;
     client.create(filtered(FilterType::Nodelete)).await;

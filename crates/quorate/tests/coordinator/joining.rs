@@ -5,7 +5,7 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
 use quorate_api::v1;
 
-use crate::cluster::{Cluster, rpc, until, until_true, with_timeout};
+use crate::cluster::{Cluster, rpc, until, until_true};
 use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
 
 pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {

@@ -64,7 +64,7 @@ impl Publisher {
     fn pending_update(&mut self) -> Option<Member> {
         let members = self.members.borrow_and_update();
         let stored = members.iter().find(|member| member.node == self.consensus.me)?;
-        let desired = attributes::wanted(stored, &self.configured, self.etcd_membership);
+        let desired = attributes::desired(stored, &self.configured, self.etcd_membership);
         (desired != *stored).then_some(desired)
     }
 
