@@ -102,6 +102,7 @@ impl Cluster {
         &self,
         change: v1::ChangeMembersRequest,
     ) -> Result<Vec<v1::MemberInfo>, Error> {
+        // `read` sends any idempotent request, without a request id.
         let call = self.handle.read("/quorate.v1.Members/Change", change);
         let response: v1::ChangeMembersResponse = call.await?;
         Ok(response.members)

@@ -31,6 +31,7 @@ use crate::rejection::{AdminError, Denied};
 
 pub(crate) struct Cluster<R> {
     pub(crate) replica: R,
+    /// Checks the credentials and permissions of callers.
     pub(crate) guard: Guard,
     pub(crate) scheme: Scheme,
     pub(crate) list_access: ListAccess,
@@ -40,15 +41,15 @@ pub(crate) struct Cluster<R> {
 pub(crate) struct ListAccess {
     allows_anonymous: bool,
     /// Ensures that the warning about anonymous requests is logged only once.
-    hint: Once,
+    warn_once: Once,
 }
 
 impl ListAccess {
     pub(crate) fn new(allows_anonymous: bool) -> Self {
-        let hint = Once::new();
+        let warn_once = Once::new();
         Self {
             allows_anonymous,
-            hint,
+            warn_once,
         }
     }
 
@@ -56,7 +57,7 @@ impl ListAccess {
     fn allow(&self, checked: Result<(), Denied>) -> Result<(), Status> {
         match checked {
             Err(Denied::Token | Denied::Rule(_)) if self.allows_anonymous => return Ok(()),
-            Err(Denied::Rule(KvAuthRule::UserEmpty)) => self.hint.call_once(|| {
+            Err(Denied::Rule(KvAuthRule::UserEmpty)) => self.warn_once.call_once(|| {
                 tracing::warn!(
                     "rejected a member list request without a login. Patroni sends one before it logs in; to allow \
                      that, set auth.open_member_list (QUORATE_AUTH_OPEN_MEMBER_LIST=true)"

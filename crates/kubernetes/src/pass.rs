@@ -33,6 +33,7 @@ impl Pass<'_> {
         cluster: &Result<Cluster, Error>,
         planner: Planner,
     ) -> Result<(), Error> {
+        // Delete the PersistentVolumeClaims of members that have been removed.
         if let Ok(cluster) = cluster {
             claims::finish_removals(self.api, &mut self.records, self.set, cluster).await?;
         }
@@ -44,7 +45,7 @@ impl Pass<'_> {
         {
             return Err(waiting("the pods are changing"));
         }
-        let line = match step {
+        let message = match step {
             Step::Done => return Ok(()),
             Step::Wait(why) => return Err(waiting(&self.set.explain(&why))),
             Step::Delete(pod) => {
@@ -69,7 +70,7 @@ impl Pass<'_> {
                     .await?
             }
         };
-        Err(Error::Retry(line))
+        Err(Error::Retry(message))
     }
 
     async fn allow_to_join(&self, name: &str) -> Result<(), Error> {

@@ -67,6 +67,7 @@ impl<'a> Records<'a> {
         set: &StatefulSet,
         rebuild: &str,
     ) -> Result<Option<Progress>, Error> {
+        // A record's `token` is the uid of the StatefulSet that it was written for.
         if !self.rebuilds.contains_key(rebuild)
             && let Some((key, _)) = rebuild.split_once('.')
             && let Some(earlier) = self.rebuilds.get(key).filter(|earlier| earlier.token == set.uid)

@@ -360,6 +360,7 @@ mod tests {
     }
 
     fn cached_results(node: &TestMachine) -> u64 {
+        // `answers` is the number of cached results.
         node.machine.image().counts().answers
     }
 

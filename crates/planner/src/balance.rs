@@ -35,6 +35,7 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     ];
     let uneven = kinds.into_iter().filter_map(|kind| {
         let (least, most) = context.pool.extremes(kind)?;
+        // `placed` lists the kinds for which this plan has assigned unassigned items.
         let needs_balancing = !context.placed.contains(&kind) && is_uneven(most, least);
         needs_balancing.then_some((kind, (least, most)))
     });
@@ -99,6 +100,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
                 context.wake_at(work_state.stays_until);
                 continue;
             }
+            // Choose the best target worker. `from` and `to` are indexes into `pool.live`.
             let Some(to) = context.choose(work, /* failures */ 0) else {
                 continue;
             };
@@ -212,7 +214,7 @@ mod tests {
     fn a_manually_moved_assignment_stays_until_its_pin_expires() {
         let mut world = World::new();
         world.join("d1", "", &[]);
-        let works: Vec<_> = (0..4)
+        let channels: Vec<_> = (0..4)
             .map(|number| Work::DataChannel {
                 collection: world.create(&format!("c{number}"), 1),
                 shard: 0,
@@ -221,7 +223,7 @@ mod tests {
         world.run_until_idle();
         world.join("d2", "", &[]);
         let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
-        for work in works {
+        for work in channels {
             world.apply(&Command::from(WorkCommand::Move(WorkMove { work, from, to })));
         }
         assert_eq!(world.run_until_idle(), 0);

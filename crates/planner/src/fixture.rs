@@ -86,8 +86,8 @@ impl World {
             ttl_ms: 10_000,
         }));
         let session = self.image().session_of(kind, name).expect("the session is open");
-        let id = session.work_as.expect("the worker accepts assignments");
-        self.ids.insert(name.to_owned(), id);
+        let worker_id = session.work_as.expect("the worker accepts assignments");
+        self.ids.insert(name.to_owned(), worker_id);
     }
 
     pub(crate) fn end_session(&mut self, name: &str) {

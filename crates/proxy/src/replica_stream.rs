@@ -15,6 +15,7 @@ use crate::upstream::Link;
 const REOPEN_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct ReplicaStream {
+    /// The connection to the replica that the proxy used when this stream was opened.
     pub(crate) link: Link,
     /// Unbounded, so that sending never blocks reading. Each caller limits its own requests in flight.
     requests: Option<UnboundedSender<Bytes>>,

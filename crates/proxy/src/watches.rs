@@ -1,7 +1,7 @@
 //! The watches of one client stream, and the revision that each has reached. No I/O.
 //!
 //! A watch has the same id at the replica as at the client. The proxy assigns ids itself, in the order that a
-//! replica would, because after a switch the new replica would count from zero again.
+//! replica would, because after a switch to another replica, that one would count from zero again.
 //!
 //! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may
 //! be compacted.
@@ -52,7 +52,7 @@ enum Requester {
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
     Deliver(Vec<WatchResponse>),
-    Reopen,
+    Reopen, // Open a new stream to the replica, and resume the watches on it.
 }
 
 #[derive(Default)]
@@ -233,12 +233,12 @@ impl Watches {
     /// Whether the watch was cancelled only because its already delivered revision was compacted. If so,
     /// makes all such watches resume at the following revision.
     fn skip_compacted_overlap(&mut self, id: i64, compacted: i64) -> bool {
-        let is_hit = |watch: &Watch| watch.overlaps && compacted > 0 && watch.delivered == compacted - 1;
-        let may_resume = self.live.get(&id).is_some_and(is_hit);
+        let is_affected = |watch: &Watch| watch.overlaps && compacted > 0 && watch.delivered == compacted - 1;
+        let may_resume = self.live.get(&id).is_some_and(is_affected);
         if may_resume {
             self.live
                 .values_mut()
-                .filter(|watch| is_hit(watch))
+                .filter(|watch| is_affected(watch))
                 .for_each(|watch| watch.overlaps = false);
         }
         may_resume

@@ -39,7 +39,7 @@ codes! {
         OnlyWithPartitionKey = 7 => "needs a schema with a partition key",
         Unchanged = 8 => "is the same as the current name",
         BadToken = 9 => "is not a page token of this listing; start again without one",
-        /// The lowest sequence number that the client may still retry is too high:
+        /// The request's floor (the lowest sequence number that the client may still retry) is too high.
         AboveOwnSequence = 10 => "is greater than the request's own sequence",
         MixedPartitionOrShard = 20 => "are not all in the same partition and shard",
         CompactionAddsRows = 21 => "have more rows than the inputs",

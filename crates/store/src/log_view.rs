@@ -70,7 +70,7 @@ pub(crate) type Violation = String;
 #[derive(Debug, Clone)]
 struct TailEntry {
     entry: Entry,
-    sequence: u64,
+    sequence: u64, // The sequence number of the queued write that appended the entry.
 }
 
 /// The log's state and its tail of recent entries. An entry stays in the tail until it is durable, and after

@@ -128,6 +128,7 @@ impl EtcdLoad {
             addresses: seeds.to_vec(),
             network,
         };
+        // Write a key outside the prefix, to learn the revision at which the workload starts.
         let put = Request::RequestPut(PutRequest {
             key: format!("before/{}", options.prefix).into(),
             ..Default::default()

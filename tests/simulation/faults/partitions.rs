@@ -37,6 +37,7 @@ impl FaultInjector {
 
     pub(super) fn partition_at_random(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
         let name = self.name(host);
+        // The second argument of `others` says whether to include the client hosts.
         let others = self.others(host, false);
         match self.rng.random_range(0..8) {
             0 => {

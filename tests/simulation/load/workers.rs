@@ -152,6 +152,7 @@ impl WorkerProcess {
         }
         let _ = self.fence.set(fence);
         let holder = (fence.session_id, fence.epoch.0);
+        // For work that only one worker may hold at a time, the oracle checks that holders never overlap.
         let exclusive = exclusive(&work);
         if let Some(work) = &exclusive {
             self.oracle.invariants(|all| all.holders.take(work, holder));

@@ -234,7 +234,7 @@ impl Caller {
                     attempt_log.failed(
                         &route.address,
                         "no response before the leader changed".to_owned(),
-                        true,
+                        true, // The attempt may have been executed.
                     );
                     self.check_retryable(options, attempt_log, "the leader changed")?;
                 }

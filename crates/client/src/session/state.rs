@@ -136,7 +136,7 @@ fn clamp_ttl(ttl: Duration) -> Duration {
     )
 }
 
-/// The delay before resuming at a new leader, to which all workers reconnect. It is a random time up to
+/// The delay before resuming at a new leader, where all workers reconnect at once. It is random, up to
 /// `within`; the cluster extends each TTL by that much. The delay has a minimum, so that the new leader
 /// serves other requests first. `fraction` in `[0, 1)` is the jitter.
 pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {

@@ -52,7 +52,7 @@ pub(crate) struct Topology {
     urgency: watch::Sender<u64>,
     /// Notified of each late response from the leader.
     pub(super) late: Notify,
-    /// A replica has reported the IP addresses of members that have host names.
+    /// Whether a replica has reported the IP addresses of members that have host names.
     pub(super) reports_ips: AtomicBool,
     pub(super) login: Option<Arc<Login>>,
 }
@@ -136,6 +136,7 @@ impl Topology {
         });
     }
 
+    /// Forgets an address that the client no longer keeps a connection to.
     pub(super) fn on_dropped(&self, address: &str) {
         self.change(|state| {
             state.transports.remove(address);

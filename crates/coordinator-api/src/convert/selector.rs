@@ -179,6 +179,7 @@ impl WorkSelector {
     /// The collection's data channels and query channels. If a replica is selected, only its query channels.
     fn channels(&self, image: &Image, collection: CollectionId) -> Vec<Work> {
         let channels = |kind| image.work_items(kind, collection).map(|(work, _)| work);
+        // For a query channel or segment, `parts().1` is the replica id.
         let is_selected = |work: &Work| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
         let data_channels = channels(WorkKind::DataChannel).filter(|_| self.replica.is_none());
         let query_channels = channels(WorkKind::QueryChannel).filter(is_selected);

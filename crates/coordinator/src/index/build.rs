@@ -193,6 +193,7 @@ fn record(txn: &mut Txn<'_>, task: Work, outcome: IndexOutcome) -> Option<(Colle
 /// Removes a segment's results and retires its tasks, for one index or for [`ALL`].
 fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) {
     let is_selected = |id: IndexId| index == ALL || index == id;
+    // The scope of an index task is its segment.
     let tasks: Vec<_> = work::of_scope(txn, WorkKind::IndexTask, collection, segment.0)
         .map(|(task, _)| task)
         .filter(|task| is_selected(IndexId(task.parts().2))) // The task's index id.

@@ -350,15 +350,15 @@ fn resource_groups_are_created_and_dropped_when_empty() {
 
 #[test]
 fn number_of_resource_groups_is_limited() {
-    let mut log = TestState::at_level(FEATURE_LEVEL_MAX);
-    log.change(|txn| {
+    let mut state = TestState::at_level(FEATURE_LEVEL_MAX);
+    state.change(|txn| {
         for number in 1..quorate_types::limits::RESOURCE_GROUPS_MAX {
             let name = format!("g{number}");
             execute_query(txn, &QueryCommand::CreateResourceGroup { name }).expect("below the limit");
         }
     });
     assert_eq!(
-        format_outcome(log.apply(&create_group("h"))),
+        format_outcome(state.apply(&create_group("h"))),
         "there are 1024 resource groups, which is the limit; drop one first"
     );
 }

@@ -149,6 +149,7 @@ impl CoordinatorState {
     /// Notifies the shard's leaders that a segment's location may have changed.
     fn notify_shard_leaders(&self, work: Work, updates: &mut Vec<(WorkerId, WorkerUpdate)>) {
         let (collection, replica, segment) = work.parts();
+        // A shard is identified by its `QueryChannel` work item, whose scope is the query replica.
         let shards = match self.shard_of(work) {
             Some(shard) => vec![shard],
             // The segment is purged and its shard is unknown, so notify the leaders of all shards.
@@ -261,8 +262,8 @@ mod tests {
             log.apply(&command)
                 .unwrap_or_else(|rejection| panic!("{name}: {rejection}"));
             let image = log.image();
-            let sets: Vec<_> = image.history(from).expect("the history is retained").collect();
-            let changes = sets.iter().flat_map(|set| &set.changes);
+            let change_sets: Vec<_> = image.history(from).expect("the history is retained").collect();
+            let changes = change_sets.iter().flat_map(|set| &set.changes);
             let updates: Vec<_> = changes.flat_map(|change| image.worker_updates(change)).collect();
             assert_eq!(updates, want, "{name}");
         }

@@ -1,4 +1,4 @@
-//! Tests the assignment of data channels to workers. `Log` is a test state machine, read through `image()`.
+//! Tests the assignment of data channels to workers. `log` is a test state machine, read through `image()`.
 
 use quorate_state::feature;
 use quorate_types::Epoch;
@@ -257,7 +257,8 @@ fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
     let session = image
         .session(restarted.session.expect("the worker has a session"))
         .expect("the session exists");
-    assert_eq!((session.work_as, session.epoch), (Some(A), Epoch(3)));
+    let worker_id = session.work_as;
+    assert_eq!((worker_id, session.epoch), (Some(A), Epoch(3)));
     let assignment = image.assignments(A).next().expect("A keeps its assignment");
     assert!(assignment.is_held(Epoch(1)) && !assignment.is_held(session.epoch));
     let late = log.apply(&send_report(2, 1, 0, held(0)));
@@ -319,6 +320,7 @@ fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
     log.raise(feature::WORK); // Upgrades the cluster to the feature level that has assignments.
     let jobs: Vec<Job> = log.image().jobs().collect();
     let kinds: Vec<_> = jobs.iter().map(|job| job.kind).collect();
+    // These jobs create the channels of existing collections, and the workers of existing sessions.
     assert_eq!(kinds, [JobKind::AdoptCollections, JobKind::AdoptSessions]);
     let mut steps = Vec::new();
     for job in jobs {

@@ -54,7 +54,7 @@ enum SendState {
     InFlight {
         is_stale: bool,
     },
-    Delivered(Duration),
+    Delivered(Duration), // The time of the delivery.
 }
 
 impl Outbox {
@@ -128,6 +128,7 @@ impl Outbox {
         }
     }
 
+    /// Drops all `Disconnected` reports, so that they are not sent or resent.
     pub(super) fn withdraw_breaks(&mut self) {
         self.items
             .retain(|_, item| !matches!(item.report.what, HolderEventKind::Disconnected(_)));

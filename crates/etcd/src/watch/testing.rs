@@ -42,6 +42,7 @@ pub(super) async fn serve(replica: TestReplica) -> Fixture {
 pub(super) async fn start(watch: Watch<TestReplica>) -> Fixture {
     let hub_task = tokio::spawn(watch.background_task());
     let feed = watch.hub.open().expect("the stream limit is not reached");
+    // `distributed` is the last revision that the task has delivered to streams.
     while feed.distributed() == Revision(0) {
         tokio::task::yield_now().await;
     }

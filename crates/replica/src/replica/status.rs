@@ -159,6 +159,7 @@ impl Replica {
             fault,
             warnings: Vec::new(),
         };
+        // `group` holds a member's running components. Until it exists, `waiting` says what is missing.
         if let Some(group) = inner.formation.group() {
             fill_from_group(&mut status, group, &inner.peer_table);
         } else {
@@ -279,6 +280,7 @@ impl Replica {
         if leadership.is_me {
             return Readiness::Ready;
         }
+        // The index that this follower must apply to be current, once the leader has confirmed a read.
         let Some(required) = inner.contact.required_index() else {
             return not_ready("the leader does not confirm reads".to_owned());
         };
@@ -377,6 +379,7 @@ fn add_warnings(status: &mut Status) {
         .filter_map(|peer| peer.round_trip)
         .max()
         .unwrap_or_default();
+    // `stretch` is the factor by which the timeouts would have to grow for this latency.
     if status.timing.stretch(slowest) > TIMEOUT_FACTOR_MAX {
         status.warnings.push(format!(
             "a round trip takes {:.1} ms, which is too slow for the election timeout of {} ms; use a \

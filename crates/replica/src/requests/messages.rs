@@ -279,6 +279,7 @@ mod tests {
                 [(position, result.clone())],
                 "{name}"
             );
+            // ReadIndex results share this error encoding. They may be valid only in one leader term.
             for if_follows in [
                 None,
                 Some(LeaderTerm {

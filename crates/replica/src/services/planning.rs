@@ -79,7 +79,7 @@ async fn propose(context: &JobContext, commands: Vec<CoordinatorCommand>) -> boo
     let proposals = commands
         .iter()
         .map(|command| context.proposer.propose(command, None, deadline));
-    let mut result = true;
+    let mut all_have_outcome = true;
     for outcome in join_all(proposals).await {
         match outcome.map(|result| result.outcome) {
             Ok(Ok(_)) => {}
@@ -87,9 +87,9 @@ async fn propose(context: &JobContext, commands: Vec<CoordinatorCommand>) -> boo
             // If the command was executed after all, the next plan sees its effect.
             Err(error) => {
                 tracing::debug!(%error, "a planner command failed");
-                result = false;
+                all_have_outcome = false;
             }
         }
     }
-    result
+    all_have_outcome
 }

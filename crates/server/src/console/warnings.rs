@@ -61,6 +61,7 @@ pub(super) fn all(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -
     let mut warnings = Warnings::default();
     check_leader(&mut warnings, collected, now_ms);
     for replica in &collected.cluster.replicas {
+        // `answer` is the replica's status, or the reason why it could not be reached.
         match (&replica.answer, collected.report(replica)) {
             (Err(reason), _) => warn_unreachable(&mut warnings, collected, replica, reason),
             (_, Some(report)) => check_ready(&mut warnings, collected, replica, report),
@@ -268,7 +269,7 @@ fn add_self_reported(warnings: &mut Warnings, collected: &ClusterReports) {
 fn check_versions(warnings: &mut Warnings, collected: &ClusterReports) {
     let version = |report: &Result<Report, NoReport>| match report {
         Ok(report) => Some(report.status.version.clone()),
-        Err(NoReport::Unsupported) => Some("0.1.0".to_owned()),
+        Err(NoReport::Unsupported) => Some("0.1.0".to_owned()), // Only that release lacks the report call.
         Err(_) => None,
     };
     let mut versions: Vec<String> = collected.reports.values().filter_map(version).collect();

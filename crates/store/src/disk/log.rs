@@ -32,7 +32,7 @@ pub(super) struct DiskLog {
 }
 
 impl DiskLog {
-    /// Opens a log that has passed inspection, and makes its first chunk durable.
+    /// Opens a log that has already been checked for damage, and makes its first chunk durable.
     pub(super) fn open(path: &Path, chunk_bytes: usize) -> Result<Self, OpenError> {
         let config = Config {
             wal: chunked_wal::Config {

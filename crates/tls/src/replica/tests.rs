@@ -46,6 +46,7 @@ fn invalid_file_content_is_reported_in_one_line() {
     let no_certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let other = Authority::new("another cluster").pem();
     type Case<'a> = (&'a str, fn(&Paths) -> &Path, Vec<u8>, &'a str);
+    // A case has a label, the file to overwrite, its new content, and the expected error message.
     let cases: Vec<Case<'_>> = vec![
         (
             "empty",
@@ -72,19 +73,19 @@ fn invalid_file_content_is_reported_in_one_line() {
             "holds no certificate",
         ),
         (
-            "cut off",
+            "a truncated certificate",
             |paths| &paths.cert,
             truncated,
             "certificate CERT is damaged",
         ),
         (
-            "huge",
+            "an oversized file",
             |paths| &paths.cert,
             vec![b'-'; 2 << 20],
             "has more than 1048576 bytes",
         ),
         (
-            "no certificate inside",
+            "a PEM block with invalid content",
             |paths| &paths.cert,
             no_certificate.into(),
             "CERT cannot be used: invalid peer certificate: BadEncoding",
@@ -156,7 +157,7 @@ fn invalid_file_content_is_reported_in_one_line() {
             "CA AUTHORITY holds no certificate",
         ),
         (
-            "no certificate inside",
+            "a PEM block with invalid content",
             |paths| &paths.ca,
             no_certificate.into(),
             "CA AUTHORITY cannot be used",

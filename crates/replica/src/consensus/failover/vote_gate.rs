@@ -2,7 +2,7 @@
 //! I/O.
 //!
 //! openraft lets a vote request bypass the voter's lease with a flag in the request. A voter must not trust
-//! the candidate on that. It honours the flag only if:
+//! that flag by itself. It honours the flag only if:
 //!
 //! - it has its own evidence that its leader has failed,
 //! - it has received that leader's transfer to this candidate, or
@@ -42,6 +42,7 @@ pub(crate) enum VoteDecision {
 
 /// Decides how to treat a request from `candidate`. `asks_bypass` is the flag in the request.
 pub(crate) fn decide(voter: &VoterState, candidate: NodeId, asks_bypass: bool) -> VoteDecision {
+    // A deliberate bug that tests can switch on, to prove that they detect it.
     quorate_types::sabotage!(BypassFromWire => {
         let bypass_lease = asks_bypass;
         return VoteDecision::Pass { bypass_lease };

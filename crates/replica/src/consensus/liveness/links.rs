@@ -88,6 +88,7 @@ impl Links {
     ) {
         let mut linked_now = BTreeSet::new();
         for member in members {
+            // While the link is up, `linked` holds the peer's boot id, which changes at each restart.
             let Some(boot) = self.peer_table.peer(member.node).linked else {
                 continue;
             };

@@ -4,8 +4,8 @@
 //!   A wiped data directory is a new replica.
 //! - While authentication is on, a replica joins only with the name and peer address of a member, or after
 //!   root has added it.
-//! - A replica with `etcd_membership` joins only after it was added, or in place of the member with its name
-//!   and peer address.
+//! - A replica with the `etcd_membership` setting joins only after it was added, or in place of the member
+//!   with its name and peer address.
 //! - Voters change through a joint configuration, one change at a time. If no reachable voter stays, one
 //!   learner is promoted first, so that it can take over from the leader.
 //! - A change that could leave the cluster without a majority is rejected before anything is written.

@@ -43,6 +43,7 @@ const REQUEST_BYTES_MAX: usize = 512 * 1024;
 pub(crate) struct RaftLog {
     me: NodeId,
     store: Arc<dyn Store>,
+    /// Tracks when Raft is waiting for the disk.
     disk_waits: DiskWaits,
 }
 
@@ -207,6 +208,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        // A deliberate bug that tests can switch on, to prove that they detect it.
         quorate_types::sabotage!(VoteNotPersisted => return Ok(()););
         let vote = to_stored_vote(vote);
         let only_commits = self.store.log_state().vote

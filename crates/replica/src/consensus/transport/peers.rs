@@ -162,6 +162,7 @@ impl Peer {
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
+        // Send the last committed index that the peer is known to have synced, so it can detect lost data.
         let stored_index = self.stored_indexes.of(self.member.node);
         write_stored_index(stored_index, request.metadata_mut());
         request

@@ -27,6 +27,7 @@ pub(crate) async fn begin_log(
     let (vote, entry) = first_vote_and_entry(members);
     // The vote goes first. A vote for term 0 without an entry then means that a power cut interrupted this
     // function.
+    // `durable` turns the completion callback of a write into a future.
     let vote = durable(|done| store.save_vote(vote, done));
     let entry = durable(|done| store.append(vec![entry], done));
     try_join(vote, entry).await.map(|_| ())
@@ -47,7 +48,7 @@ fn first_vote_and_entry(members: &BTreeMap<NodeId, Member>) -> (Vote, Entry) {
             index: Index(0),
         },
         kind: EntryKind::Membership,
-        payload: membership.seal(),
+        payload: membership.seal(), // Encodes it; `open` decodes it.
     };
     (vote, entry)
 }

@@ -42,6 +42,7 @@ pub(crate) async fn run(setting: AutoCompaction, history: impl History, stop: Ca
             _ = ticks.tick() => {}
             () = stop.cancelled() => return,
         }
+        // The rule records the sample, and returns the revision to compact to if a compaction is due.
         let Some(target) = rule.sample(history.revision(), history.is_leader()) else {
             continue;
         };

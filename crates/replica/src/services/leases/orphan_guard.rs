@@ -46,6 +46,7 @@ impl OrphanGuard {
     ) -> usize {
         let (connection, timer) = (request.connection, Leased::Kv(lease));
         let restored = match request.action {
+            // Ignore a delayed renewal from a connection that has since broken.
             LeaseAction::Renew if self.orphans.is_from_broken(lease, connection) => Vec::new(),
             LeaseAction::Renew => match timers.renew(timer, arrived) {
                 Some(_) => self.orphans.renewed(lease, connection, arrived),

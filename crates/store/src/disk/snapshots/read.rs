@@ -18,7 +18,7 @@ use crate::snapshot::{Frame, FrameReader, ReadError, Snapshot, SnapshotReader, d
 const RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(in crate::disk) struct Reader {
-    files: Files,
+    files: Files, // Runs blocking file operations on a dedicated thread.
     snapshot: Snapshot,
     path: PathBuf,
     file: Arc<File>,

@@ -2,7 +2,7 @@
 //!
 //! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which took half of
 //! the failover time. But a granted vote already names the voter's last entry, so the steps up to that entry
-//! are answered locally.
+//! are skipped: the leader acknowledges those append requests itself, on the voter's behalf.
 //!
 //! This is safe. The voter had that entry on disk when it voted. If it comes from the same leader as the
 //! candidate's last entry and is not later, the logs match up to it (Raft, section 5.3). Other voters are
