@@ -41,6 +41,7 @@ struct State {
     reads: u64,
     /// The number of checked etcd calls.
     calls: u64,
+    /// The number of calls that failed or have an unknown outcome.
     unknown: u64,
     violations: Vec<String>,
     leaders: BTreeMap<u64, String>,
@@ -84,7 +85,6 @@ impl Oracle {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a line to the trace.
     pub(crate) fn note(&self, at: Duration, line: &str) {
         _ = writeln!(self.lock().trace, "{:>9.3} {line}", at.as_secs_f64());
     }

@@ -30,6 +30,7 @@ pub(crate) struct Kv<R> {
     /// Checks the callers' permissions.
     pub(crate) guard: Guard,
     pub(crate) limits: Limits,
+    /// Builds responses within a memory budget. A `Budgeted` result holds a share of that budget.
     pub(crate) responder: Responder,
 }
 
@@ -266,6 +267,7 @@ impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
             .require(&self.replica, &credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
         let command = convert::compaction(request.into_inner()).map_err(error::invalid)?;
+        // A request id comes from `quorate proxy`, and keeps the proxy's retries from being applied twice.
         if credentials.has_request_id() {
             let proposed = self
                 .guard

@@ -43,7 +43,7 @@ pub const RESPONSE_BUDGET_BYTES_MAX: usize = 1 << 30;
 pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// The longest wait for the response budget.
 pub const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// While others wait for the budget, a client must read its response at this rate.
+/// While other responses wait for the budget, a client must read its response at this rate.
 pub const RESPONSE_BYTES_PER_SECOND_MIN: usize = 1 << 20;
 /// A response is cancelled when its client falls this far behind [`RESPONSE_BYTES_PER_SECOND_MIN`].
 pub const RESPONSE_LAG_MAX: Duration = Duration::from_secs(5);
@@ -70,8 +70,8 @@ pub const KEEPALIVES_IN_FLIGHT_MAX: usize = 1_024;
 /// The maximum number of leases that one replica ties to client connections, to revoke them early on
 /// disconnect. Further leases expire only by TTL.
 pub const LEASES_BOUND_MAX: usize = 65_536;
-/// The maximum number of reports about lease holders that one replica queues for the leader. Further reports
-/// are dropped, and their leases expire only by TTL.
+/// The maximum number of reports about lease holders (such as a broken connection) that one replica queues
+/// for the leader. Further reports are dropped, and their leases expire only by TTL.
 pub const HOLDER_EVENTS_MAX: usize = 2 * LEASES_BOUND_MAX;
 /// The maximum number of reports about lease holders in flight to the leader.
 pub const HOLDER_EVENTS_IN_FLIGHT_MAX: usize = 4_096;
@@ -105,8 +105,8 @@ pub const WAITERS_MAX: usize = 16_384;
 mod tests {
     use super::*;
 
-    /// prost's limit on nested messages. Each transaction level takes two in a request, a command or a
-    /// result, and at most four more enclose the outermost.
+    /// prost's limit on nested messages. Each level of transactions adds two nested messages to a request, a
+    /// command or a result, and at most four more messages enclose the outermost transaction.
     const NESTED_MESSAGES_MAX: usize = 100;
     const _: () = assert!(4 + 2 * TXN_DEPTH_MAX + 2 < NESTED_MESSAGES_MAX);
     const _: () =

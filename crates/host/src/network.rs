@@ -50,7 +50,8 @@ pub trait Network: Send + Sync + 'static {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
 
     /// A variant of this network for the connections from which peers learn that this process is alive. When
-    /// the process dies, they close before all others. `None` if this network has no such variant.
+    /// the process dies, these connections close before all its others, so peers notice the crash sooner.
+    /// `None` if this network has no such variant.
     fn first_to_end(&self) -> Option<Arc<dyn Network>> {
         None
     }

@@ -82,6 +82,7 @@ async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> R
     set.replicas = options.replicas;
     let client = connection.client()?;
     let cluster = Cluster::read(connection, &client, &set).await;
+    // A `Pass` is one round of reconciliation, which here removes the surplus members.
     let pass = Pass {
         api,
         target,
@@ -97,6 +98,7 @@ async fn attempt(api: &Api, options: &Options, connection: &dyn Connection) -> R
     result
 }
 
+/// Rejects invalid settings, and a requested rebuild that has already failed or cannot start.
 async fn check(records: &mut Records<'_>, set: &StatefulSet, options: &Options) -> Result<(), Error> {
     options.target.check_settings()?;
     let Some(name) = options.request.rebuild.as_ref().or(options.recovery.as_ref()) else {

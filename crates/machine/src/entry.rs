@@ -1,4 +1,5 @@
-//! Encodes and decodes log entries. An entry that this build does not understand is an [`ApplyError`].
+//! Encodes and decodes log entries. An entry that this build does not understand is an [`ApplyError`]. Each
+//! entry records the feature level (like etcd's cluster version) that it needs.
 
 use bytes::Bytes;
 use quorate_format::{envelope, v1};

@@ -74,6 +74,7 @@ impl Fence {
         if self.leases().len() >= FENCED_LEASES_MAX {
             return Err(grpc::too_many_requests());
         }
+        // The id's prefix tells the leader never to shorten or extend this lease.
         let id = fenced_lease_id(entropy::random_u64());
         let ttl = self.ttl.as_secs().cast_signed();
         let (short, sent) = (LeaseGrantRequest { id, ttl }, Instant::now());

@@ -61,6 +61,7 @@ pub(crate) struct Selector {
     /// The latest choice. It may be disconnected.
     chosen: Option<Arc<Target>>,
     failing_since: Option<Instant>,
+    /// Since when another replica has been better than the chosen one.
     worse_since: Option<Instant>,
     /// The node id of the replica that the proxy last switched away from, and the time of the switch.
     previous: Option<(u64, Instant)>,

@@ -1,8 +1,8 @@
 //! Classifies how a client's connection ended: closed by the client, timed out, or closed by the server.
 //!
 //! `Ended::Broken` means that the client closed or reset the connection, and `Ended::Silent` that it timed
-//! out. `Ended::Closed` means that the server closed it, at shutdown or after an error; this takes
-//! precedence.
+//! out. `Ended::Closed` means that the server closed it, at shutdown or after an error; `Closed` wins if
+//! several apply.
 
 use std::error::Error as _;
 use std::io;
@@ -23,7 +23,7 @@ pub(crate) enum TransportEnd {
     Unreachable = 2,
 }
 
-/// Holds the first [`TransportEnd`] that an [`Observed`] stream encounters.
+/// Holds the first [`TransportEnd`] that a [`RecordedStream`] encounters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EndRecorder(Arc<AtomicU8>);
 
@@ -89,12 +89,12 @@ pub(crate) fn classify(end: Option<TransportEnd>, served: ServeOutcome, is_shutt
 }
 
 /// A stream that records how its transport ends.
-pub(crate) struct Observed<S> {
+pub(crate) struct RecordedStream<S> {
     stream: S,
     recorder: EndRecorder,
 }
 
-impl<S> Observed<S> {
+impl<S> RecordedStream<S> {
     pub(crate) fn new(stream: S) -> (Self, EndRecorder) {
         let recorder = EndRecorder::default();
         let observed = Self {
@@ -105,7 +105,7 @@ impl<S> Observed<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for RecordedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -124,7 +124,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Observed<S> {
+impl<S: AsyncWrite + Unpin> RecordedStream<S> {
     fn record_if_error<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(error)) = &polled {
             self.recorder.record_error(error);
@@ -133,7 +133,7 @@ impl<S: AsyncWrite + Unpin> Observed<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for RecordedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.record_if_error(polled)
@@ -192,7 +192,7 @@ mod tests {
     #[tokio::test]
     async fn end_of_file_is_recorded_and_other_reads_are_not() {
         let (server, mut client) = duplex(64);
-        let (mut server, recorder) = Observed::new(server);
+        let (mut server, recorder) = RecordedStream::new(server);
         client.write_all(b"bytes").await.expect("written");
         let mut bytes = [0; 5];
         server.read_exact(&mut bytes).await.expect("read");

@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::accept::{ConnectionLimits, accept};
-use crate::connection_end::{Observed, classify};
+use crate::connection_end::{RecordedStream, classify};
 use crate::console::{Console, Sources};
 use crate::environment::{Environment, HasSessionStream};
 use crate::keepalive::Keepalive;
@@ -252,7 +252,7 @@ impl Connections {
         };
         let (ended, recorder) = match protocol {
             Protocol::Http1 => {
-                let (stream, recorder) = Observed::new(stream);
+                let (stream, recorder) = RecordedStream::new(stream);
                 let connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), service));
                 let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
                 (ended.await, recorder)
@@ -262,7 +262,7 @@ impl Connections {
                 let stream = self
                     .keepalive
                     .monitor(stream, socket, ping_after, served.connection());
-                let (stream, recorder) = Observed::new(stream);
+                let (stream, recorder) = RecordedStream::new(stream);
                 let builder = self.http2_builder(open, ping_after);
                 let connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
                 let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());

@@ -14,7 +14,7 @@ fn event(before: Option<Kind>, after: Option<Kind>) -> v1::Event {
     }
 }
 
-fn new(kind: Kind) -> v1::Event {
+fn added(kind: Kind) -> v1::Event {
     event(None, Some(kind))
 }
 
@@ -120,13 +120,13 @@ fn collections_are_found_by_their_current_names_and_aliases() {
         ("an empty catalog", vec![], &[("books", 0)]),
         (
             "a collection is created",
-            vec![new(default.clone()), new(books.clone())],
+            vec![added(default.clone()), added(books.clone())],
             &[("books", 7), ("b", 7), ("c", 0)],
         ),
         (
             "an alias moves to a collection whose event comes first",
             vec![
-                new(collection(8, "maps", &["b"])),
+                added(collection(8, "maps", &["b"])),
                 event(Some(books), Some(collection(7, "books", &[]))),
             ],
             &[("books", 7), ("b", 8), ("maps", 8)],
@@ -172,30 +172,30 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
     let steps: Vec<(&str, Vec<v1::Event>, &str)> = vec![
         (
             "not loaded",
-            vec![new(collection(7, "books", &[])), new(session(1, "q1"))],
+            vec![added(collection(7, "books", &[])), added(session(1, "q1"))],
             "",
         ),
-        ("loaded", vec![new(load(7, &[31, 32]))], " | "),
+        ("loaded", vec![added(load(7, &[31, 32]))], " | "),
         (
             "q1 leads shard 0",
-            vec![new(leads(1, shard_0, false))],
+            vec![added(leads(1, shard_0, false))],
             "31:q1 | ",
         ),
         (
             "q1 leads both shards, and q2 leads before its session is known",
-            vec![new(leads(1, shard_1, false)), new(leads(2, (32, 1), false))],
+            vec![added(leads(1, shard_1, false)), added(leads(2, (32, 1), false))],
             "31:q1 | 31:q1",
         ),
         (
             "q2's session arrives",
-            vec![new(session(2, "q2"))],
+            vec![added(session(2, "q2"))],
             "31:q1 | 31:q1 32:q2",
         ),
         (
             "q3 takes over shard 0 while q1 is leaving",
             vec![
-                new(session(3, "q3")),
-                new(leads(3, shard_0, false)),
+                added(session(3, "q3")),
+                added(leads(3, shard_0, false)),
                 event(Some(leads(1, shard_0, false)), Some(leads(1, shard_0, true))),
             ],
             "31:q3 | 31:q1 32:q2",
@@ -207,7 +207,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
         ),
         (
             "q1 restarts with a new session",
-            vec![gone(session(1, "q1")), new(session(4, "q1"))],
+            vec![gone(session(1, "q1")), added(session(4, "q1"))],
             " | 32:q2",
         ),
         (
@@ -234,7 +234,6 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
     assert!(!lookup.get(7).expect("the collection is cached").is_searchable());
 }
 
-/// All the resources of one loaded and indexed collection.
 fn all_resources() -> Vec<Kind> {
     vec![
         database(1, "default"),
@@ -261,7 +260,7 @@ fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
         let mut lookup = CatalogLookup::default();
         // Apply the events one by one, as if each came in a separate message.
         for kind in events.clone() {
-            lookup.apply(vec![new(kind)]);
+            lookup.apply(vec![added(kind)]);
         }
         let books = lookup.find("", "b").expect("the collection is cached");
         assert_eq!(leaders(&lookup), "31:q1 | 31:q1", "{rotation}");
@@ -285,6 +284,7 @@ fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
 
 #[test]
 fn a_load_lists_either_the_loaded_partitions_or_the_excluded_partitions() {
+    // A load is `(all_but, partition_ids)`. With `all_but`, the listed partitions are the excluded ones.
     let cases = [
         (None, false),
         (Some((true, vec![])), true),

@@ -86,6 +86,7 @@ impl Roles {
 
     async fn end_grant(&self, role: &str, to: Option<&str>, revoke: bool) -> Result<v1::RoleInfo, Error> {
         // The request carries the current fencing token, so that a retry cannot end the successor's grant.
+        // Without a holder there is no token (0), so the request must not be resent (`Effect::Once`).
         let holder = self.get(role).await?.and_then(|role| role.holder);
         let request = v1::TransferRoleRequest {
             role: role.to_owned(),

@@ -64,7 +64,7 @@ impl Backoff {
         doubled.min(longest).mul_f64(0.5 + fraction / 2.0)
     }
 
-    /// The delay when the client has no connection to the leader.
+    /// The short delay that replaces the backoff while the client has no connection to the leader.
     pub(super) fn urgent_delay(fraction: f64) -> Duration {
         INITIAL_DELAY.mul_f64(fraction)
     }

@@ -145,7 +145,7 @@ mod tests {
                 12 * 10,
                 (16, "16"),
             ),
-            ("the first step is always whole", 300, page(100, ""), 1, (8, "8")),
+            ("at least 8 rows are read", 300, page(100, ""), 1, (8, "8")),
         ];
         for (case, count, page, bytes_max, want) in cases {
             let (rows, token) = read_limited(bytes_max, page.as_ref(), listing(count), row).expect("a page");

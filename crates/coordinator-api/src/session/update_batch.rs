@@ -81,8 +81,8 @@ impl UpdateBatch {
         self.has_views
     }
 
-    /// Builds the next message. Omits the items in `finished`, and withholds a release if `defer_release`
-    /// returns true.
+    /// Builds the next message. Omits the items in `finished`, which the worker has since reported as
+    /// released, failed or built. Withholds an order to release an item if `defer_release` returns true.
     pub(super) fn next(
         &mut self,
         finished: &BTreeSet<Work>,
@@ -114,7 +114,7 @@ impl UpdateBatch {
         let image = &self.image;
         match &mut self.items {
             WorkItems::All { after } => {
-                message.anew = after.is_none(); // Starts a full list, which replaces the old list.
+                message.anew = after.is_none(); // `anew`: replace the worker's whole list.
                 let mut remaining = image.assignments_after(self.worker, *after);
                 for mut assigned in remaining.by_ref().take(ITEMS_PER_MESSAGE) {
                     *after = Some(assigned.work);

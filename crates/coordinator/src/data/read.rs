@@ -181,6 +181,7 @@ fn build_channel(rows: &impl Rows, parent: &Collection, shard: u32) -> Option<Ch
         let live = work::worker::get(rows, id)
             .and_then(|worker| worker.session)
             .and_then(|id| session::get(rows, id));
+        // `held_epoch` is the epoch of the session in which the worker last confirmed the assignment.
         let assignment = work::worker::assignment(rows, id, work);
         if assignment.is_some_and(|assignment| assignment.release) {
             state = ChannelState::ToRelease;

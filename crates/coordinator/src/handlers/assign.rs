@@ -63,6 +63,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
     if !is_gone {
         return WorkReply::Reclaimed { done: 0, more: false };
     }
+    // `held_epoch` is 0 until the worker confirms that it has begun the item.
     let mut batch: Vec<_> = ASSIGNMENTS
         .scan(txn, ASSIGNMENTS.prefix(id), None)
         .map(|(_, assignment)| (assignment.work, assignment.held_epoch != Epoch(0)))
@@ -81,7 +82,7 @@ pub(crate) fn reclaim(txn: &mut Txn<'_>, id: WorkerId) -> WorkReply {
             continue;
         }
         let mut after = before.clone();
-        after.left(id, txn.log_time);
+        after.left(id, txn.log_time); // Records that the worker no longer holds the item.
         work::update::put(txn, work, Some(&before), after);
     }
     WorkReply::Reclaimed {

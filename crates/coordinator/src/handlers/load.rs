@@ -202,7 +202,7 @@ fn reconcile(txn: &mut Txn<'_>, load: &Load) {
     }
 }
 
-/// Releases a collection, which is being dropped or released.
+/// Stops all replicas of a dropped or released collection, and deletes its `Load`.
 pub(crate) fn drop_collection(txn: &mut Txn<'_>, collection: &Collection) {
     let Some(load) = load::get(txn, collection.id) else {
         return;
@@ -239,7 +239,7 @@ pub(crate) fn reconcile_next(
     let replica = QueryReplicaId(replica);
     let load = load::get(txn, collection).filter(|load| load.replica(replica).is_some())?;
     let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
-    // Skip dropped segments. A compaction input that is still served is released through its outputs.
+    // Skip dropped segments. A compaction's dropped input is released once its outputs are loaded.
     if segment.state == SegmentState::Flushed {
         if load.partitions.has(segment.partition) {
             serve(txn, replica, &segment);

@@ -275,7 +275,7 @@ pub(crate) fn check(
     Ok(metric.or(rules.metrics.first().copied()))
 }
 
-/// Rejects a change to any parameter that needs a rebuild.
+/// Rejects a change to any parameter that is fixed at creation, because changing it would need a rebuild.
 pub(crate) fn check_change(set: &Properties, remove: &[String]) -> Result<(), Rejection> {
     let serving = |key: &str| find(SERVING_PARAMS.iter(), key).ok_or(IndexRule::Fixed);
     for key in remove {

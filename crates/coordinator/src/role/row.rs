@@ -143,7 +143,7 @@ pub(crate) fn counters(rows: &impl Rows) -> RoleCounters {
     COUNTERS.get(rows, ()).unwrap_or_default()
 }
 
-/// Whether a row of either table is valid. A holder that is not a candidate would never expire.
+/// Whether a row of either table is valid. The holder must be a candidate, or its grant would never expire.
 pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
     match ROLES.decode(key, value) {
         Some(role) => {

@@ -84,7 +84,7 @@ pub(super) struct Busy;
 struct Verified(Mutex<BTreeSet<Vec<u8>>>);
 
 impl Verified {
-    /// Keyed by the stored hash, so it matches nothing after a password change.
+    /// An HMAC of the password, keyed by the stored hash, so that it matches nothing after a password change.
     fn fingerprint(password: &str, stored: &KvPassword) -> Vec<u8> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &stored.hash);
         hmac::sign(&key, password.as_bytes()).as_ref().to_vec()

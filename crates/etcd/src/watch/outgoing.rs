@@ -1,4 +1,4 @@
-//! The responses that a stream has yet to send.
+//! The responses that a watch stream has yet to send.
 //!
 //! Responses are built one at a time from shared change sets, when the client can take them. So a change that
 //! matches ten thousand watches of a stream takes only one watch id of memory per watch. The fragments of a

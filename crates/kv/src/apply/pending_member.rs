@@ -74,6 +74,7 @@ mod tests {
             node: NodeId(node),
             peer_address: "c:1".to_owned(),
         };
+        // Each step has a command, the node id in its reply, and whether that member was already pending.
         let steps = [
             (add("a:1"), 6, false),
             (add("a:1"), 6, true),

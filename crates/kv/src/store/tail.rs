@@ -43,7 +43,6 @@ impl Tail {
         }
     }
 
-    /// The oldest revision in the tail.
     pub(crate) fn first(&self) -> Option<Revision> {
         self.sets.get_min().map(|(revision, _)| Revision(*revision))
     }

@@ -1,5 +1,6 @@
 //! Writes a state as snapshot records, lazily and from a clone, so that commands can still be applied. The
-//! clone drops each row once it is written, because a row that changes meanwhile is in memory twice.
+//! clone drops each row once it is written, because a row that a command changes stays in memory twice for as
+//! long as the clone holds the old version.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -53,7 +54,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         sum: StreamChecksum::default(),
         digest: digest::state(state),
     }
-    .flat_map(parts::split)
+    .flat_map(parts::split) // Splits each oversized record into several.
 }
 
 fn header(state: &State, keyspaces: Vec<v1::SnapshotKeyspace>) -> Record {
@@ -154,6 +155,7 @@ struct Writer {
     rows: VecDeque<(KeyspaceTag, Peekable<StoredRows>)>,
     /// The changes that remain to be written, by keyspace.
     changes: VecDeque<(KeyspaceTag, Peekable<Changes>)>,
+    /// The client sessions, whose cached results (`Answers` in the format) deduplicate retried requests.
     clients: Clients,
     last_client: Option<ClientId>,
     last_result: Option<(ClientId, u64)>,

@@ -70,7 +70,8 @@ impl LeadershipTask {
                 let is_me = leads && alive.is_some_and(|leader_term| leader_term.leader == self.me);
                 let presumed = || {
                     let (transferred, died) = (self.observed.transfer_by(self.me), self.observed.failed());
-                    // Require a live link, because the vote remains even if the candidate has crashed.
+                    // Require an open liveness connection to the candidate, because the vote remains even if
+                    // the candidate has crashed.
                     presumed_leader(self.me, &server.vote, membership, transferred, died)
                         .filter(|candidate| self.observed.is_linked(candidate.leader))
                 };
@@ -91,12 +92,12 @@ impl LeadershipTask {
             if now.serving {
                 self.timeline.mark(Step::FirstCommit);
             }
-            // Notify subscribers when only the voters change too, because subscribers may display the voter
-            // set.
+            // Also notify subscribers when only the voters change, because they may display the voters.
             let voters_changed = std::mem::replace(&mut voters, new_voters.clone()) != new_voters;
             self.members
                 .send_if_modified(|old| std::mem::replace(old, members.clone()) != members || voters_changed);
-            // This replica counts as the leader once it serves, and another replica as soon as it is known.
+            // This replica counts as the leader once it serves, and another replica counts as soon as it is
+            // known to lead.
             let established = now.leader.as_ref().filter(|_| !now.is_me || now.serving);
             let established = established.map(|leader| LeaderTerm {
                 term: now.term,
@@ -201,9 +202,9 @@ impl LeadershipTask {
 /// The candidate that this replica's `vote` has made the leader, if any.
 ///
 /// With up to three voters, a candidate and one other voter are a majority. Clients can then be redirected a
-/// round trip before the new leader is heard, and it holds their requests until it serves. This applies only
-/// after this replica's own transfer to the candidate (`transferred`), or after a leader has failed (`died`).
-/// Otherwise there may be several candidates.
+/// round trip before the new leader is heard, and that leader holds their requests until it serves. This
+/// applies only after this replica's own transfer to the candidate (`transferred`), or after a leader has
+/// failed (`died`). Otherwise there may be several candidates.
 fn presumed_leader(
     me: NodeId,
     vote: &Vote,
@@ -234,7 +235,7 @@ fn reason(
     match transfer_target {
         Some(to) if to == new.leader => ChangeReason::Transfer,
         _ if died == Some(old) => ChangeReason::Crash,
-        // A slow first target won after the leader had moved on to the next one.
+        // The old leader gave up on a slow transfer target and chose another, but the first one won.
         Some(_) => ChangeReason::Transfer,
         None => ChangeReason::Timeout,
     }

@@ -1,9 +1,9 @@
 //! Turns copies of a cluster's data directories into a separate cluster.
 //!
 //! Copies that were taken at different times cannot run Raft together: each may have forgotten votes and
-//! entries that the others count on. So one of them, the source, is recovered into a new cluster, with a
-//! pending voter for each of the other replicas. The other replicas move their old data away, and join when
-//! they start.
+//! entries that the others count on. So one of them, the source, is recovered into a new cluster, to which
+//! each other replica is added as a member that becomes a voter when it joins. The other replicas move their
+//! old data away, and join when they start.
 
 use std::path::PathBuf;
 
@@ -31,13 +31,13 @@ pub struct Forked {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForkError {
-    /// The list cannot form a cluster.
+    /// The list of replicas cannot form a cluster.
     #[error(transparent)]
     List(#[from] ConfigError),
-    /// No listed copy has the source's name.
+    /// The source is not in the list of replicas, or was not a member of the copied cluster.
     #[error("the source {0} must be both in the list of replicas and a member of the copied cluster")]
     UnknownSource(MemberName),
-    /// The new cluster would contact the old one.
+    /// A listed address belongs to the old cluster, so the new cluster would contact it.
     #[error(
         "{address} is the address of {member} in this directory's cluster, so the directory is an original or has been \
          forked already; a fork needs other addresses for all replicas"
@@ -63,7 +63,8 @@ impl Recovery {
         if own.name != *source {
             return Ok(self.set_aside().await?);
         }
-        // Pending members need a recent feature level, and this binary is the only member.
+        // Adding members that have not started needs a recent feature level (cluster version). Raising the
+        // level is safe, because this replica is the only member.
         let mut commands = vec![Command::RaiseFeatureLevel {
             level: FEATURE_LEVEL_MAX,
         }];
@@ -84,7 +85,8 @@ impl Recovery {
 
     async fn set_aside(self) -> Result<Forked, RecoverError> {
         let empty = self.directory.clear()?;
-        // Open the new directory once to create all of its files, so that they replace all the old files.
+        // `empty` is a staged replacement. Open it once to create all of its files, so that no old file
+        // remains when `finish` swaps it in. `RecoverError::Place` means that the swap failed.
         empty.open().await?.close().await;
         let kept = empty.finish().map_err(RecoverError::Place)?;
         Ok(Forked { cluster: None, kept })

@@ -117,6 +117,7 @@ impl Replica {
             config,
             store,
         });
+        // Wrap the network so that it also dials peers at their last known IP addresses, as DNS may lag.
         host.network = inner.peer_table.locations.network(host.network);
         let (identity, identities) = watch::channel(None);
         let liveness = listener::serve(
@@ -155,6 +156,7 @@ impl Replica {
         Self { inner }
     }
 
+    /// The components that exist only once this replica is a member of a cluster.
     pub(crate) fn group(&self) -> Result<&Arc<Group>, Unavailable> {
         if self.inner.faults.is_raised() {
             return Err(Unavailable::Stopped);
@@ -185,6 +187,7 @@ impl Replica {
     /// call. Fails with [`Unavailable`] if this replica is not the leader or cannot confirm that it is.
     pub async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
         let group = self.group()?;
+        // Tests can enable a deliberate bug here that skips the read barrier (a ReadIndex round).
         quorate_types::sabotage!(NoReadBarrier => return Ok(group.applied_state.image()););
         let confirmed = group.barrier.wait(deadline).await?;
         Ok(group.applied_state.image_with(confirmed.index))
@@ -299,7 +302,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Adds to the metric of leases whose early expiry was skipped because many connections broke at once.
+    /// Adds to the metric of leases that were not revoked early, because many client connections broke at
+    /// once.
     pub fn count_spared_leases(&self, leases: usize) {
         self.inner.metrics.orphans().spared(leases);
     }
@@ -416,7 +420,7 @@ impl Replica {
     }
 
     /// Returns the client addresses of the other members that are listed by host name, each with the IP
-    /// address at which this replica is connected to that member. DNS may still return an older one.
+    /// address at which this replica is connected to that member. DNS may still return an older address.
     #[must_use]
     pub fn client_ips(&self) -> Vec<(String, IpAddr)> {
         let locate = |member: &Member| {

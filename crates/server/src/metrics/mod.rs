@@ -30,14 +30,14 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     families.extend(call_families(routes));
     families.extend(process::families());
     let (server_text, replica_text) = (family::text(families), replica.metrics_text());
-    let aliases = family::text(etcd::families(
+    let etcd_metrics = family::text(etcd::families(
         [&server_text, &replica_text],
         &status,
         etcd_version,
         flushes,
     ));
     // The replica's text must come last, because it ends with `# EOF`.
-    [server_text, aliases, replica_text].concat()
+    [server_text, etcd_metrics, replica_text].concat()
 }
 
 fn replica_families(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Family> {

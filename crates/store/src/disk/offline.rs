@@ -47,8 +47,9 @@ impl OfflineDirectory {
     /// Locks the directory, and reads and checks all of it. Blocks. Fails if the directory has no data, is in
     /// use or is damaged. A missing or empty directory is left untouched.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
-        misplaced::reject(root)?;
+        misplaced::reject(root)?; // Fails if the data is in a directory above or just below `root`.
         let layout = Directory::at(root);
+        // `next` holds the new contents of a replacement that was interrupted.
         let parts = [layout.identity, layout.metadata, root.join("next")];
         if !parts.iter().any(|part| part.exists()) {
             // Report an unreadable directory as such, not as empty.
@@ -69,7 +70,7 @@ impl OfflineDirectory {
             memberships,
             ..
         } = check_directory(&directory, DiskOptions::default())?;
-        let known = known.unwrap_or_default();
+        let known = known.unwrap_or_default(); // The contents of the identity file.
         let contents = DirectoryContents {
             identity: known.identity,
             boots: known.boots,

@@ -1,4 +1,6 @@
-//! Builds new contents for a data directory, which [`super::replacement`] then swaps in.
+//! Builds new contents for a data directory, which [`super::replacement`] then swaps in. The contents are
+//! built in `next.tmp` (`UNFINISHED`), which is renamed to `next` when complete. Then each top-level entry
+//! (`PARTS`) moves into place, and the old entry moves to a `before-*` directory.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

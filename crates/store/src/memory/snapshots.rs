@@ -1,4 +1,5 @@
-//! Snapshots on the simulated disk: the same bytes as in a file, kept in memory.
+//! Snapshots on the simulated disk: the same bytes as in a file, kept in memory. A `Host` is the simulated
+//! machine: its disk, its write queue and its flush latency.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -164,7 +164,7 @@ fn every_broken_history_is_caught() {
             &["a read of y at revision 14 returned Some(\"y2\"); the history has Some(\"y1\")"],
         ),
         (
-            "a write takes effect before one that was acknowledged before it was called",
+            "y4 is sent after revision 14 was read, but takes effect at revision 13",
             |scenario| {
                 scenario.history.insert(3, change(13, "y", "y4"));
                 let write = wrote("y", "y4", (93, 94), WriteOutcome::Acknowledged);

@@ -106,7 +106,7 @@ fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchan
 
     let ca = ca_file(ca);
     let clients = client_verifier(&ca, roots(&ca).unwrap()).unwrap();
-    // The outermost tag is not signed.
+    // Flip a bit in each byte except the first, which is the outermost tag and is not signed.
     for at in 1..cert.len() {
         let mut changed = cert.to_vec();
         changed[at] ^= 1;

@@ -35,7 +35,7 @@ enum Step {
     Compact(usize, usize, usize, usize),
     DropSegment(usize),
     Assign,
-    /// This node, or every node, confirms or releases its assignments.
+    /// This node, or every node, reports its assignments as loaded or released.
     Report(Option<usize>),
     /// Closes this node's session.
     Stop(usize),
@@ -83,7 +83,7 @@ struct Model {
     last_row: u64,
     /// The received views, by leader and shard.
     views: BTreeMap<(WorkerId, Work), BTreeMap<SegmentId, ShardSegment>>,
-    notified_until: Revision,
+    sent_revision: Revision,
 }
 
 fn full_view(image: &CoordinatorState, shard: Work) -> BTreeMap<SegmentId, ShardSegment> {
@@ -98,7 +98,7 @@ impl Model {
     fn new() -> Self {
         let scenario = Scenario::new(&NODES.map(|node| (node, "")));
         Self {
-            notified_until: scenario.image().revision(),
+            sent_revision: scenario.image().revision(),
             scenario,
             rows: BTreeMap::new(),
             last_row: 0,
@@ -120,7 +120,7 @@ impl Model {
         present.map(|segment| (segment.id, segment.version)).collect()
     }
 
-    /// Selects an assigned segment of some replica, and returns its work item and holder.
+    /// Selects an assigned segment of some replica, and returns its work item and its worker.
     fn pick_assigned(&self, at: usize) -> Option<(Work, WorkerId)> {
         let image = self.scenario.image();
         let held = image.work_items(WorkKind::QuerySegment, self.scenario.books);
@@ -218,7 +218,8 @@ impl Model {
                     .scenario
                     .image()
                     .session_of(WorkerKind::QueryNode, NODES[node]);
-                if let Some(((work, from), to)) = self.pick_assigned(at).zip(to.and_then(|to| to.work_as)) {
+                let worker_id = to.and_then(|session| session.work_as);
+                if let Some(((work, from), to)) = self.pick_assigned(at).zip(worker_id) {
                     let from = Some(from);
                     let moves = vec![WorkMove { work, from, to }];
                     self.scenario.run(&Command::Work(WorkCommand::Assign { moves }));
@@ -257,10 +258,10 @@ impl Model {
     /// Applies the new updates to the leaders' views, reading from the newest state, and checks the views.
     fn send_updates(&mut self) {
         let image = self.scenario.image();
-        let sets = image
-            .history(self.notified_until.next())
+        let change_sets = image
+            .history(self.sent_revision.next())
             .expect("the history is retained");
-        for set in sets {
+        for set in change_sets {
             for (worker, update) in set.changes.iter().flat_map(|change| image.worker_updates(change)) {
                 match update {
                     WorkerUpdate::Work(shard) if shard.kind() == WorkKind::QueryChannel => {
@@ -274,19 +275,19 @@ impl Model {
                         }
                     }
                     WorkerUpdate::Segment(shard, id) => {
-                        if let Some(views) = self.views.get_mut(&(worker, shard)) {
-                            views.remove(&id);
-                            views.extend(image.shard_segment(shard, id).map(|segment| (id, segment)));
+                        if let Some(view) = self.views.get_mut(&(worker, shard)) {
+                            view.remove(&id);
+                            view.extend(image.shard_segment(shard, id).map(|segment| (id, segment)));
                         }
                     }
                     _ => {}
                 }
             }
         }
-        self.notified_until = image.revision();
-        for ((worker, shard), views) in &self.views {
+        self.sent_revision = image.revision();
+        for ((worker, shard), view) in &self.views {
             assert_eq!(
-                views,
+                view,
                 &full_view(&image, *shard),
                 "{worker} has a wrong view of {shard}"
             );
@@ -342,7 +343,7 @@ fn segments_without_a_work_item_are_listed_as_unavailable() {
         let segments = model.views.values().flat_map(BTreeMap::values);
         segments.map(|segment| segment.location).collect::<Vec<_>>()
     };
-    // No background job runs, so the shards get leaders while no segment has an assignment.
+    // No background job runs, so the shards get leaders while no segment has a work item.
     let loaded = [
         Step::Flush(0),
         Step::Flush(0),

@@ -1,8 +1,8 @@
 //! The failure detector: decides when a follower suspects a leader that has gone silent.
 //!
 //! The follower probes the leader over a dedicated connection; any echo or append counts as a response. The
-//! threshold follows the longest recent gap between responses, within the bounds of the profile. A suspicion
-//! alone changes no leader: see [`super::crash`].
+//! threshold follows the longest recent gap between responses, within the bounds of the configured timing
+//! profile. A suspicion alone changes no leader: see [`super::crash`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +92,7 @@ impl Detector {
     }
 }
 
-/// A leader's process run (`boot`) and the time of its last response.
+/// A leader, the id of its running process (`boot`), and the time of its last response.
 #[derive(Debug, Clone, Copy)]
 struct LastResponse {
     leader_term: LeaderTerm,

@@ -1,9 +1,9 @@
-//! Records the state of the liveness link to each peer, and which peer processes (identified by `BootId`)
-//! have connections open to this replica.
+//! Records the state of the liveness link (a connection that detects crashes) to each peer, and which peer
+//! processes (identified by `BootId`) have connections open to this replica.
 //!
-//! [`PeerTable::is_dead`] needs both: evidence from our own link, and no open connection from that process.
-//! Without the second rule, a firewall that rejects new connections to a live leader would look like its
-//! crash.
+//! [`PeerTable::is_dead`] needs both: evidence of a crash on our own link, such as a refused reconnect, and
+//! no open connection from that process. Without the second rule, a firewall that rejects new connections to
+//! a live leader would look like its crash.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +24,9 @@ pub(crate) const LIVE_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct PeerTable {
+    /// The IP addresses at which the peers were last seen.
     pub(crate) locations: Arc<Locations>,
+    /// The last committed index that each peer is known to have synced to disk.
     pub(crate) stored_indexes: Arc<StoredIndexes>,
     state: Mutex<State>,
     version: watch::Sender<u64>,
@@ -91,6 +93,7 @@ impl PeerTable {
         change
     }
 
+    /// The address of the broken link to `peer`. It is redialled first, because only it can prove a crash.
     pub(crate) fn dial_first(&self, peer: NodeId) -> Option<std::net::SocketAddr> {
         self.state().peers.get(&peer)?.evidence.dial_first()
     }

@@ -103,7 +103,7 @@ fn changes_are_planned_or_rejected() {
     let cases: Vec<(&str, View, MemberChange, &str)> = vec![
         ("an empty change", three(), request(&[], &[], false), "nothing"),
         (
-            "already in effect",
+            "the change is already in effect",
             three(),
             request(&[2], &[9], false),
             "nothing",
@@ -268,6 +268,7 @@ fn changes_are_planned_or_rejected() {
 fn applicants_are_admitted_unless_their_name_is_running() {
     let three = || view(&[1, 2, 3], &[]);
     let wiped_twice = || disconnected(rejoined(disconnected(three(), &[3]), 6, 3), &[3, 6]);
+    // `after` lists the stale learners that must be removed before the new replica is admitted.
     let admit_after = |after: &[u64]| Ok(Admission::Admit { after: nodes(after) });
     let cases = [
         ("a new name", three(), applicant("d", 9), admit_after(&[])),
@@ -284,7 +285,7 @@ fn applicants_are_admitted_unless_their_name_is_running() {
             admit_after(&[]),
         ),
         (
-            "c wiped twice",
+            "c loses its directory again, as learner 6",
             wiped_twice(),
             applicant("c", 9),
             admit_after(&[6]),
@@ -315,6 +316,7 @@ fn applicants_are_admitted_unless_their_name_is_running() {
 
 #[test]
 fn node_ids_are_never_reused() {
+    // Each case has the id counter's value, and the new node id or how far the counter must still advance.
     let cases = [
         (
             "the counter is above all node ids",

@@ -38,9 +38,11 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     store: Arc<dyn Store>,
     applied_state: AppliedState,
+    /// Hashes of the state at certain indexes, which replicas compare to detect divergence.
     digests: Arc<Digests>,
     /// The newest leader term whose first entry is applied.
     applied_term: watch::Sender<Option<LeaderTerm>>,
+    /// The latest leader change in the applied log: the previous leader term and the next.
     succession: watch::Sender<Option<Succession>>,
     faults: Faults,
     since_snapshot: SinceSnapshot,
@@ -103,6 +105,7 @@ impl StateMachine {
                 }
                 let applied = DecodedEntry::new(index, &command.0).and_then(|entry| {
                     if entry.is_bulk() {
+                        // The time to apply this entry can grow with the size of the state.
                         self.applied_state
                             .change_blocking(|machine| machine.apply_decoded(entry))
                     } else {
@@ -110,6 +113,7 @@ impl StateMachine {
                     }
                 });
                 let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
+                // A deliberate bug that only tests can enable.
                 quorate_types::sabotage!(ApplyTwice => if self.applied_term.borrow().is_none() {
                     self.applied_state.machine().apply_again(&command.0);
                 });

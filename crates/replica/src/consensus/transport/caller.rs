@@ -50,7 +50,8 @@ impl Caller {
     }
 }
 
-/// Adds the receiver's stored index: the last committed entry that the caller knows it has synced.
+/// Adds the receiver's stored index: the last committed entry that, to the caller's knowledge, the receiver
+/// has synced to disk.
 pub(crate) fn write_stored_index(index: Index, metadata: &mut MetadataMap) {
     metadata.insert(STORED, index.0.into());
 }

@@ -143,6 +143,7 @@ impl ForwardedLeasesTask {
                 LeaseStatus::Absent => None,
                 LeaseStatus::Alive(time) => Some(time),
                 LeaseStatus::Expiring => {
+                    // The leader has proposed the expiry. Ask again until that proposal is decided.
                     retry.push(waiting);
                     continue;
                 }
@@ -156,7 +157,7 @@ impl ForwardedLeasesTask {
         }
     }
 
-    /// Makes one call. Returns `None` on failure.
+    /// Makes one call to the leader. Returns `None` on failure.
     async fn call(
         &mut self,
         leadership: &Leadership,
@@ -177,13 +178,13 @@ impl ForwardedLeasesTask {
         } else {
             let (_, peer) = connection_to(leader, &self.members.borrow(), &self.peers)?;
             let message = convert::to_requests(&requests, REQUEST_TIMEOUT);
-            let mut now = self.leadership.clone();
+            let mut changes = self.leadership.clone();
             let mut client = peer.forwarding();
             let call = |request| async move { client.ask_leases(request).await };
             let response = tokio::select! {
                 biased;
                 response = timeout(REQUEST_TIMEOUT, self.stream.call(&peer, message, call)) => response.ok()?,
-                () = deposed(&mut now, leader) => return None,
+                () = deposed(&mut changes, leader) => return None,
             };
             response.and_then(convert::from_statuses)
         };

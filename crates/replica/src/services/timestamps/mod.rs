@@ -34,7 +34,7 @@ pub use time::ClockApart;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const REJECTED_PAUSE: Duration = Duration::from_millis(50);
-/// The pause when requests have used up the whole window.
+/// The pause when requests have used up all the time that may be reserved ahead of the clock.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(1);
 
 /// Why the leader issues no timestamps. Retrying does not help.
@@ -92,8 +92,8 @@ impl TimestampOracle {
         }
     }
 
-    /// Starts a leader term. The first reservation sets the actual range. `image` predicts where it starts,
-    /// and shows whether timestamps are in use.
+    /// Starts a leader term. The bound of earlier reservations in `image` predicts where this term's first
+    /// range will start, and shows whether the cluster has ever issued timestamps.
     pub(crate) fn start_term(&self, term: Term, image: &Image) {
         let allocator = Allocator::begin(image.timestamp_bound_ms(), self.clocks());
         *self.leader_term() = Some(Reservations { term, allocator });
@@ -165,6 +165,7 @@ impl TimestampOracle {
     }
 }
 
+/// The leader's background job, which reserves more time whenever the allocator runs low.
 pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: CancellationToken) {
     let reserving = async {
         loop {
@@ -180,6 +181,7 @@ pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: 
                     continue;
                 }
                 Need::Reserve(until_ms) => {
+                    // A deliberate bug that only tests can enable: reserve without a log entry.
                     quorate_types::sabotage!(WindowNotCommitted => {
                         let from_ms = context.applied_state.image().timestamp_bound_ms();
                         oracle.on_outcome(Ok(Reply::Coordinator(CoordinatorReply::TimestampsReserved { from_ms, until_ms })));

@@ -360,7 +360,6 @@ impl<'a> SearchKey<'a> {
     }
 }
 
-// A page is ordered by its first key.
 impl Comparable<Page> for SearchKey<'_> {
     fn compare(&self, page: &Page) -> Ordering {
         let heads = self.head.cmp(&page.head);
