@@ -9,7 +9,7 @@
 //! - The network is partitioned in one or both directions, loses or delays messages, or is congested.
 //! - Disks are slow, stall or fail, and clocks jump.
 //! - Liveness links, over which replicas detect crashes, fall silent or falsely suggest a crash.
-//! - Copies of the disks run on other hosts, and peers get their addresses as hints. This is never healed.
+//! - Replicas run on other hosts from copied disks, and peers learn their addresses. This is never healed.
 //!
 //! The checks are:
 //!

@@ -14,7 +14,7 @@ use crate::session::{Worker, WorkerKind};
 use crate::state::CoordinatorState;
 use crate::txn::Txn;
 
-/// A state is checked for consistency after every command, unless it has this many rows, which would be slow.
+/// A state is checked for consistency after every command, if it has fewer rows than this.
 const AUDITED_ROWS_MAX: usize = 1_000;
 
 pub(crate) type Outcome = Result<Reply, Rejection>;
@@ -40,6 +40,7 @@ impl TestState {
         state
     }
 
+    /// Raises the feature level (cluster version).
     pub(crate) fn raise(&mut self, level: u32) {
         self.advance(self.next);
         self.state.raise_feature_level(level);

@@ -131,7 +131,7 @@ fn admin_request_errors() {
     for (reason, code, text) in cases {
         check(admin(reason), code, text);
     }
-    // An error that etcd does not have is one line that says what to do.
+    // An error without an etcd equivalent has a one-line message that tells the user what to do.
     for (reason, code, hint) in [
         (AdminError::NoSnapshot, FailedPrecondition, "quorate recover"),
         (AdminError::SeveralPeerUrls, Unimplemented, "give only one"),

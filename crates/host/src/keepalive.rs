@@ -1,7 +1,7 @@
 //! Distinguishes a dead HTTP/2 peer from one on a slow link.
 //!
 //! hyper sends the pings, but its timeout ends a connection whose ping or pong merely waits behind other
-//! data. So that timeout is set to [`NO_PING_TIMEOUT`], and [`Monitored`] takes its place.
+//! data. So that timeout is set to [`NO_PING_TIMEOUT`], and [`Monitored`] detects dead peers instead.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -38,7 +38,7 @@ enum State {
     /// `waited` adds up the timer's steps, so that a pause of this process does not count against the peer.
     Pinged {
         waited: Duration,
-        counters: Counters,
+        counters: Counters, // The kernel's TCP statistics at the last check.
     },
     TimedOut,
 }

@@ -85,7 +85,8 @@ type Outcome = oneshot::Sender<Result<Acquired, Status>>;
 
 struct Waiter {
     shared: Arc<Shared>,
-    /// This caller has no deadline, because the waiter must learn whether a write succeeded to undo it.
+    /// The client's call context, without its deadline: the waiter must learn whether a write succeeded, so
+    /// that it can undo the write.
     caller: Caller,
     deadline: Option<Instant>,
     lease: i64,
@@ -172,6 +173,7 @@ impl Waiter {
                 create_revision,
             })
             .clone();
+        // If the candidate's key already existed with another value, update the value, as `Proclaim` does.
         if let Some(value) = value.filter(|value| enqueued.has_other_value(value))
             && !self
                 .txn(Kind::Write, &entry.proclaim(&value, lease))
@@ -242,7 +244,7 @@ impl Waiter {
 
     /// Returns when one of the keys is deleted after `revision`, or the watch fails.
     async fn wait_for_deletion(&self, keys: [&Bytes; 2], revision: i64) {
-        let link = self.shared.upstream.link().await;
+        let link = self.shared.upstream.link().await; // The connection to the replica in use.
         let mut stream = ReplicaStream::open(link.clone(), WATCH, self.caller.headers());
         for key in keys {
             let request = WatchCreateRequest {

@@ -26,13 +26,13 @@ use crate::selector::{Selector, Target};
 const PROBE: &str = "/readyz/linearizable_read";
 const TOPOLOGY: &str = "/quorate.v1.Cluster/WatchTopology";
 /// The interval between probes of a replica that is not in use.
-const SPARE_PROBE_EVERY: Duration = Duration::from_millis(500);
-const TOPOLOGY_EVERY: Duration = Duration::from_secs(1);
+const STANDBY_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
 /// A running replica responds within this time, even if only with an error. A frozen one does not.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 const REDIAL_AFTER: Duration = Duration::from_millis(200);
 
-/// The selector's latest decision: the replica in use, whether it is failing, and whether all replicas are.
+/// The selector's latest decision: the replica in use, whether it fails probes, and whether none is usable.
 #[derive(Clone, Default)]
 struct View {
     target: Option<Arc<Target>>,
@@ -58,7 +58,7 @@ struct State {
     selector: Selector,
     members: Vec<String>,
     /// The IP address at which other replicas reach each member. DNS may still return an older address.
-    hints: BTreeMap<String, IpAddr>,
+    known_ips: BTreeMap<String, IpAddr>,
 }
 
 impl Replicas {
@@ -66,7 +66,7 @@ impl Replicas {
         let state = State {
             selector: Selector::new(Instant::now()),
             members: Vec::new(),
-            hints: BTreeMap::new(),
+            known_ips: BTreeMap::new(),
         };
         Self {
             network,
@@ -194,9 +194,9 @@ impl Replicas {
         }
     }
 
-    /// Resolves `address`. Successive attempts alternate between the IP in `hints` and the results of DNS.
+    /// Resolves `address`. Successive attempts alternate between the IP in `known_ips` and the DNS results.
     async fn socket(&self, address: &str, attempt: usize) -> Result<SocketAddr, String> {
-        let hint = self.state().hints.get(address).copied();
+        let hint = self.state().known_ips.get(address).copied();
         let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         let hint = hint.zip(port).map(SocketAddr::from);
         if let Some(hint) = hint.filter(|_| attempt.is_multiple_of(2)) {
@@ -259,7 +259,7 @@ impl Replicas {
                 Err(_) => return format!("no response within {RESPONSE_TIMEOUT:?}"),
             };
             self.update(|selector| selector.probed(&target.address, sent, Instant::now(), has_passed));
-            if topology_read.elapsed() >= TOPOLOGY_EVERY {
+            if topology_read.elapsed() >= TOPOLOGY_INTERVAL {
                 topology_read = Instant::now();
                 if let Err(error) = self.read_topology(connection).await {
                     return error;
@@ -267,7 +267,7 @@ impl Replicas {
             }
             // Probe frequently only while this replica is in use, or the one in use is failing.
             let is_needed = self.wait_for(|view| view.uses(target) || view.is_failing && !view.is_lost);
-            let _ = tokio::join!(sleep(interval), timeout(SPARE_PROBE_EVERY, is_needed));
+            let _ = tokio::join!(sleep(interval), timeout(STANDBY_PROBE_INTERVAL, is_needed));
         }
     }
 
@@ -296,7 +296,7 @@ impl Replicas {
         let State {
             selector,
             members,
-            hints,
+            known_ips,
         } = &mut *state;
         if selector.accepts(&topology.cluster_id, Instant::now()) {
             // Prefer the member list of the replica in use, because another may be partitioned and stale.
@@ -310,11 +310,11 @@ impl Replicas {
                     .map(|member| member.client_address.clone())
                     .collect();
             }
-            hints.extend(headers.get_all("quorate-member-ip").iter().filter_map(|hint| {
+            known_ips.extend(headers.get_all("quorate-member-ip").iter().filter_map(|hint| {
                 let (address, ip) = hint.to_str().ok()?.split_once('=')?;
                 Some((address.to_owned(), ip.parse::<IpAddr>().ok()?))
             }));
-            hints.retain(|address, _| members.contains(address));
+            known_ips.retain(|address, _| members.contains(address));
         }
         Ok(topology)
     }

@@ -1,4 +1,6 @@
-//! Tests that the proxy resumes watches on a new replica without losing or repeating events.
+//! Tests that the proxy resumes watches on a new replica without losing or repeating events. `outbox` holds
+//! the requests for the replica, and `ALL` is the watch id (-1) of a progress response. A watch resumes at
+//! the last revision that it has seen, and the proxy drops that revision's repeated events.
 
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_api::mvccpb::{Event, KeyValue};

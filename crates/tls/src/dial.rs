@@ -26,7 +26,7 @@ pub(crate) struct TlsNetwork {
     config: CurrentConfig,
     /// Set only for a replica's network, which can listen and which logs failed handshakes.
     wrap_listener: Option<WrapListener>,
-    logged: Mutex<BTreeMap<String, String>>,
+    logged: Mutex<BTreeMap<String, String>>, // The last logged error for each address.
 }
 
 impl TlsNetwork {

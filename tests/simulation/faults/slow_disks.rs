@@ -77,7 +77,7 @@ impl FaultInjector {
             self.slow_period = Some(period);
             return true;
         }
-        oracle.invariants(|all| all.forbids_transfers = false);
+        oracle.invariants(|all| all.forbids_transfers = false); // Allow leadership transfers again.
         let elections = self.highest_term() - period.initial_term;
         if elections > period.elections_max {
             oracle.violation(format!("{elections} elections while all disks were slow"));

@@ -57,7 +57,7 @@ pub(crate) struct AssignmentTracker {
     must_resend: bool,
     last_report_number: u64,
     drain: Drain,
-    views: Views,
+    views: Views, // For each shard that this worker leads, the nodes that serve its segments.
     /// An update spans several messages, and only the last has a revision. Until it arrives, the shard views
     /// (where each segment of a shard is searched) are incomplete.
     is_mid_update: bool,
@@ -155,7 +155,7 @@ impl AssignmentTracker {
     }
 
     pub(crate) fn on_assignments(&mut self, update: v1::Assignments) {
-        let starts_full_list = update.anew;
+        let starts_full_list = update.anew; // The full list replaces all known assignments.
         if starts_full_list {
             self.listed = Some(BTreeSet::new());
         }
@@ -367,7 +367,7 @@ impl AssignmentTracker {
             && let Some((key, state)) = self.unsent.pop_first()
         {
             let work = self.entries.get(&key).and_then(|entry| entry.assignment.work);
-            let said = Some(state);
+            let said = Some(state); // `said` is the proto field for the reported state.
             let report = v1::WorkReport { work, said };
             bytes += report.encoded_len();
             reports.push(report);

@@ -1,8 +1,8 @@
 //! Chooses the replica for the next attempt of a call.
 //!
 //! A new leader is tried at once. A leader that just failed is retried after a pause; in between, the request
-//! goes to another replica, which holds it during an election or redirects it. If no replica is reachable,
-//! the router waits. The caller enforces the deadline.
+//! goes to another replica, which redirects it, or delays it until an election ends. If no replica is
+//! reachable, the router waits. The caller enforces the deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +37,7 @@ pub(crate) enum Target {
 
 #[derive(Debug)]
 pub(crate) struct Router {
+    /// The client's view of the cluster: the cached leader, and a route (connection) to each replica.
     views: watch::Receiver<Arc<View>>,
     target: Target,
     /// The leader version (a counter of changes to the cached leader) when an attempt at the leader failed.
@@ -215,7 +216,7 @@ impl Router {
         }
     }
 
-    /// The current view, or `None` when the client was closed.
+    /// Returns `None` if the client was closed.
     fn view(&mut self) -> Option<Arc<View>> {
         let view = Arc::clone(&self.views.borrow_and_update());
         (!view.closed).then_some(view)

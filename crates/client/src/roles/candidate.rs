@@ -93,7 +93,7 @@ impl Campaign {
                 eligible: self.request.eligible,
                 priority: self.request.priority,
                 preempt_after_ms: self.request.preempt_after_ms,
-                released: 0,
+                released: 0, // The fencing token of the last released grant; 0 for none.
             }),
             last_error: watch::Sender::new(None),
         });

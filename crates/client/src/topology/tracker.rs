@@ -24,12 +24,12 @@ pub(super) struct LeaderTracker {
     best_leader: Option<Leader>,
     is_in_doubt: bool,
     leader_version: u64,
-    urgency: u64,
+    urgency: u64, // See `Self::urgency`.
 }
 
 #[derive(Debug, Default)]
 struct AddressState {
-    responder: Option<NodeId>,
+    responder: Option<NodeId>, // The replica that responds at this address.
     last_error: Option<String>,
     /// This seed is no longer dialled, because its replica responds at its advertised address.
     retired: bool,

@@ -43,7 +43,8 @@ pub(super) struct Submission {
 /// The write, returned to its caller with the response or error.
 pub(super) type Reply = (QueuedWrite, Result<Answer, Status>);
 
-/// Counts a write's attempts. It may have been executed if more were sent than were reported as not executed.
+/// Counts a write's attempts. The write may have been executed if more attempts were sent than were reported
+/// as not executed.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryCount {
     sent: AtomicU32,
@@ -237,8 +238,8 @@ impl WriteSender {
                     .for_each(|(_, submission)| submission.queued.deliveries.record_not_executed());
                 self.reroute(failure, router, route).await;
             }
-            Failure::Lost => router.failed(route),
-            // `Foreign`: the server lacks the method or sent an undecodable response.
+            Failure::Lost => router.failed(route), // The connection failed.
+            // A non-leader lacks the method or sent an undecodable response, so try another replica.
             Failure::Protocol(_) if !route.is_leader => router.failed(route),
             Failure::ClientUnknown | Failure::ResultEvicted | Failure::Final(_) | Failure::Protocol(_) => {
                 // The error applies to every write, and each caller decides whether to retry.

@@ -126,6 +126,7 @@ impl TimestampStream {
                 Ok(Ok(Some(count))) => counts.push(count),
                 Ok(Ok(None)) => self.end = Some(Ok(())),
                 Ok(Err(malformed)) => self.end = Some(Err(malformed)),
+                // An undecodable request ends the stream with an error. A broken stream just ends.
                 Err(broken) => self.end = Some(status::unreadable(&broken).map_or(Ok(()), Err)),
             }
             if self.end.is_none() && counts.len() < TIMESTAMP_BATCH_MAX {

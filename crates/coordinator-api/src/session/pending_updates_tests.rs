@@ -1,5 +1,6 @@
 //! Tests which updates each worker gets, and the tracking of shard views (the locations of segments).
-//! `subscribe` takes the revision that the worker knows, and the minimum revision of its next update.
+//! `subscribe` takes the revision that the worker knows, and the minimum revision of its next update. An
+//! `Image` is a read-only view of the state, and `history_floor` its oldest retained revision.
 
 use quorate_coordinator::{AlterDatabase, CollectionId, CreateDatabase};
 use quorate_machine::{Command, Machine};

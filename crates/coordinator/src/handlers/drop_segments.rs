@@ -1,8 +1,8 @@
 //! Drops segments, and later purges their metadata.
 //!
-//! Dropping a segment marks it, and ends its loading and indexing. Its metadata stays for a while, because
-//! an external garbage collector needs it to find the files; Quorate does not delete files. The segments of
-//! a dropped collection or partition are dropped by a background job.
+//! Dropping a segment marks it as dropped, and ends its loading and indexing. Its metadata stays for a while,
+//! because an external garbage collector needs it to find the files; Quorate does not delete files. The
+//! segments of a dropped collection or partition are dropped by a background job.
 
 use quorate_state::check_count;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
@@ -29,6 +29,7 @@ pub(crate) fn drop_one(txn: &mut Txn<'_>, segment: &Segment) {
     dropped.set_state(SegmentState::Dropped, txn.log_time);
     data::segment_tables::put(txn, &dropped);
     if segment.state.is_open() {
+        // The segment is not flushed yet.
         flush::notify_data_node(txn, segment);
     }
     segment_event::publish(txn, SegmentEvent::Dropped(segment));

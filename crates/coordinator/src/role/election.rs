@@ -37,8 +37,9 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
     let mut counters = counters(txn);
     if heartbeat.uptime_ms >= role_expiry_ms(ROLE_TTL_MS_MAX) {
         // This cluster has run long enough for every grant from before a restore to have expired.
-        counters.cluster = heartbeat.cluster.clone();
+        counters.cluster = heartbeat.cluster.clone(); // The id of the cluster whose grants are valid.
     }
+    // End the grant if its holder reports that it has released this token.
     role.holder
         .take_if(|holder| holder.candidate == *id && holder.token == heartbeat.released);
     if role.grant_of(id).is_some() && !counters.cluster.is_empty() && counters.cluster != heartbeat.cluster {
@@ -59,7 +60,8 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
             }
         }
     } else {
-        // Only register the sender: this may be a delayed heartbeat of a candidate that has resigned or died.
+        // Register the sender, but grant nothing: this may be a delayed heartbeat of a candidate that has
+        // resigned or died.
         check_limits(txn, &role)?;
         let mut candidate = RoleCandidate::default();
         update(&mut candidate, heartbeat, now_ms);
@@ -133,8 +135,8 @@ fn earlier_grants_have_expired(counters: &RoleCounters, heartbeat: &RoleHeartbea
     counters.cluster == heartbeat.cluster
 }
 
-/// Grants the vacant role, once the reservations for higher-ranked candidates have passed. Only a candidate's
-/// own heartbeat does this, so a dead candidate never gets the role.
+/// Grants the vacant role, once the candidate has waited [`RESERVATION_MS`] for each higher-ranked standby.
+/// Only a candidate's own heartbeat does this, so a dead candidate never gets the role.
 fn acquire(role: &mut ElectedRole, counters: &mut RoleCounters, id: &Bytes, now_ms: u64) {
     let since_ms = *role.contested_since_ms.get_or_insert(now_ms);
     let mut standbys = role.standbys();

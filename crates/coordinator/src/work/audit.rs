@@ -54,6 +54,8 @@ impl WorkAudit {
         let mut unassigned = Vec::new();
         for (work, work_state) in &self.work_items {
             let kind = work.kind();
+            // `release` means that the worker must give the item up. An exclusive item allows no overlap
+            // between its old and its new worker.
             for (worker, release) in work_state.assigned(kind.is_exclusive()) {
                 let is_valid = self.assignments.remove(&(worker, *work)).is_some_and(|actual| {
                     (actual.release, actual.generation) == (release, work_state.generation)

@@ -17,7 +17,7 @@ use crate::txn::Txn;
 pub(crate) fn ensure(txn: &mut Txn<'_>, work: Work, weight: u64, priority: u32) {
     let before = WORK_ITEMS.get(txn, work);
     let mut after = before.clone().unwrap_or_else(|| WorkState {
-        free_at: txn.log_time,
+        free_at: txn.log_time, // When the item became unassigned.
         ..WorkState::default()
     });
     (after.weight, after.priority) = (weight, priority);
@@ -61,8 +61,9 @@ pub(crate) fn finish(txn: &mut Txn<'_>, work: Work) {
 
 /// Writes a work item, and updates the derived rows.
 pub(crate) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&WorkState>, mut after: WorkState) {
-    // Remove a holder that no longer exists. A worker that waits for another to release an item has no
-    // assignment yet, so it is deleted at once if its session ends, and the release then makes it holder.
+    // Remove a holder that no longer exists. This happens when an item moves from worker A to B: B has no
+    // assignment until A releases the item, so B is deleted at once if its session ends. A's release then
+    // makes the deleted B the holder. `left` removes a worker from the item.
     while let Some(gone) = after.holder.filter(|holder| worker::get(txn, *holder).is_none()) {
         after.left(gone, txn.log_time);
     }

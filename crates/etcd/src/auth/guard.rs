@@ -163,7 +163,7 @@ impl Guard {
         Ok((newer, caller))
     }
 
-    /// The state for a serializable read or a new watch.
+    /// The state for a serializable read or a new watch: a recently confirmed state, or else the local one.
     pub(crate) async fn recent<R: ReplicaApi>(
         &self,
         replica: &R,

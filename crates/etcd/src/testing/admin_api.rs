@@ -14,7 +14,7 @@ pub(crate) fn membership(voters: &[u64], learners: &[u64]) -> Membership {
     let member = |node: u64| Member {
         node: NodeId(node),
         name: MemberName::new(format!("r{node}")).unwrap(),
-        incarnation: Incarnation(node.into()),
+        incarnation: Incarnation(node.into()), // The id of the data directory.
         peer_address: format!("r{node}:2380"),
         liveness_address: format!("r{node}:2382"),
         client_address: format!("r{node}:2379"),

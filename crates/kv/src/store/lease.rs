@@ -75,7 +75,7 @@ impl KvLeases {
         rows.filter_map(|(key, row)| read(id(key)?, row))
     }
 
-    /// The grants and ends of leases since `before`. The cost is proportional to the number of differences.
+    /// The leases granted or ended since `before`. The cost is proportional to the number of differences.
     pub fn events_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = KvLeaseEvent> + use<'a> {
         self.rows.differences(&before.rows).flat_map(|(key, old, new)| {
             let lease = |row: Option<&Arc<Row>>| read(id(key)?, row?);
@@ -170,7 +170,8 @@ impl Leases {
         }
     }
 
-    /// Whether the index matches `keys`, all attached leases exist, and the rows decode and match the digest.
+    /// Whether the index matches `keys`, all attached leases exist, and the rows decode and match the table's
+    /// stored digest.
     pub(crate) fn is_consistent(&self, keys: &SharedRows) -> bool {
         let rows = self.rows();
         let rebuilt = Self::from_parts(rows.revision(), SharedRows::new(), keys);

@@ -1,8 +1,8 @@
 //! Creates a new cluster from a backup, one replica's data directory at a time.
 //!
 //! The directory is created atomically. It looks as if its replica had received a snapshot and restarted: the
-//! log starts after the backup's last entry, and the members are those of the list. Index and term continue
-//! from the backup's, because the state digest covers the index.
+//! log starts after the backup's last entry, and the members are the replicas in `listed`. Index and term
+//! continue from the backup's, because the state digest covers the index.
 //!
 //! A restore does not contact the other replicas, so it cannot know whether this directory was restored
 //! before. A directory that was lost after its cluster ran must not be restored again with the same list and

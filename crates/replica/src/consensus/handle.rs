@@ -39,8 +39,8 @@ pub(crate) struct Consensus {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) peer_table: Arc<PeerTable>,
-    pub(crate) observed: Arc<Observations>,
-    pub(crate) transfers: Transfers,
+    pub(crate) observed: Arc<Observations>, // What this replica has seen of the current leader.
+    pub(crate) transfers: Transfers,        // Leadership transfers.
     pub(crate) digests: Arc<Digests>,
     /// True while this replica leads and no majority responds.
     pub(crate) isolated: watch::Receiver<bool>,
@@ -48,12 +48,12 @@ pub(crate) struct Consensus {
     pub(crate) succession: watch::Receiver<Option<Succession>>,
     pub(super) raft: Raft,
     pub(super) store: Arc<dyn Store>,
-    pub(super) disk_waits: DiskWaits,
-    pub(super) installs: Installs,
-    /// The newest leader term whose first entry is applied here.
+    pub(super) disk_waits: DiskWaits, // Records when openraft's task waits for the disk.
+    pub(super) installs: Installs,    // Orders snapshot installations and appends.
+    /// The newest leader term (a term and its leader) whose first entry is applied here.
     pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
     pub(super) crash_reports: mpsc::Sender<DownReport>,
-    pub(super) copy_check: CopyCheck,
+    pub(super) copy_check: CopyCheck, // Detects that the data directory is a copy or was rolled back.
     pub(super) faults: Faults,
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct LatestMembers {
 impl Consensus {
     /// Waits until Raft has appended or rejected `entries`, but not for the commit.
     pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> Submitted {
-        self.store.room().await;
+        self.store.room().await; // Backpressure: waits until the store's write queue has capacity.
         submit(&self.raft, entries).await
     }
 
@@ -117,8 +117,9 @@ impl Consensus {
                 RaftError::APIError(_) => Unconfirmed::NoQuorum,
                 RaftError::Fatal(_) => Unconfirmed::Stopped,
             })?;
-            // Until the leader's first entry is applied, `workarounds::voter_log` fabricates voters'
-            // responses. A round that began that early proves nothing, so repeat it.
+            // Until the leader's first entry is applied, `workarounds::voter_log` answers some appends
+            // locally on the voters' behalf, to shorten the search for their logs' ends. A round that began
+            // that early may have counted those responses, and does not prove leadership. Repeat it.
             let leader = LeaderTerm::of(read.committed_leader_id());
             if applied_before == Some(leader) {
                 return Ok((leader.term, Index(read.index())));
@@ -132,7 +133,7 @@ impl Consensus {
         let me = self.me;
         let committed = self.raft.with_raft_state(move |state| {
             let is_leader = state.server_state == ServerState::Leader;
-            // Followers may already have been sent `cluster_committed`, so take the later of the two.
+            // Followers may have seen the cluster's commit index, which can be ahead of the local one.
             let committed = state.local_committed().max(state.cluster_committed()).copied();
             let voters = state.membership_state.effective().membership().get_joint_config();
             is_leader.then(|| established_term(me, state.vote_ref(), committed))??;
@@ -189,7 +190,7 @@ impl Consensus {
             matched: others()
                 .filter_map(|node| Some((node, matched.get(&node)?.as_ref()?.index())))
                 .collect(),
-            linked: others()
+            linked: others() // The peers whose liveness link (a TCP connection that detects crashes) is up.
                 .filter(|node| self.peer_table.peer(*node).linked.is_some())
                 .collect(),
             members,
@@ -249,10 +250,11 @@ impl Consensus {
         committed.saturating_sub(index(&metrics.last_applied))
     }
 
-    /// The peer address of the leader, if that is another replica which has been heard since this one started
-    /// and is not known to have crashed.
+    /// The peer address of the leader, if that is another replica that has sent an append to this process and
+    /// is not known to have crashed.
     pub(crate) fn leader_peer_address(&self) -> Option<String> {
         let term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote)?;
+        // The leader's boot id (the id of its process) is known only once it has sent an append.
         let is_leader = self.observed.boot_of(term).is_some() && !self.observed.leader_is_dead(term);
         if !is_leader || term.leader == self.me {
             return None;

@@ -45,8 +45,7 @@ use crate::base::tasks::TaskGroup;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
 
-/// Crash reports that may wait for the election task. A further one is dropped, and the election timeout
-/// applies.
+/// The most crash reports queued for the election task. More are dropped, and the election timeout applies.
 const CRASH_REPORTS_MAX: usize = 64;
 
 pub(crate) struct Setup<'a> {
@@ -54,7 +53,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) incarnation: Incarnation,
     /// This replica is forming the cluster, so the first leader that it sees is the cluster's first.
     pub(crate) forming: bool,
-    pub(crate) copy_check: CopyCheck,
+    pub(crate) copy_check: CopyCheck, // Detects that the data directory is a copy or was rolled back.
     pub(crate) timing: Timing,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) peers_dns: Option<String>,
@@ -106,6 +105,7 @@ impl Setup<'_> {
             applied_term_sender,
             self.faults.clone(),
         );
+        // These channels report the index that ends each fixed-size chunk of log, and each leader change.
         let (chunk_ends, succession) = (state.chunk_ends(), state.succession());
         let raft_fault = |why: String| Fault::Raft { why };
         let config = config(self.identity.cluster, self.timing, self.snapshot);
@@ -230,6 +230,7 @@ impl Setup<'_> {
     fn start_peer_checks(&self, consensus: &Consensus) {
         let Consensus { me, raft, peers, .. } = consensus;
         let links = Links {
+            // Keeps a TCP connection to each peer, to detect crashes.
             me: self.identity,
             raft: raft.clone(),
             network: Arc::clone(self.network),
@@ -239,6 +240,7 @@ impl Setup<'_> {
         };
         self.tasks.spawn(links.run(self.tasks.stop_token()));
         let locator = Locator {
+            // Finds the peers' current IP addresses.
             me: *me,
             peers_dns: self.peers_dns.clone(),
             peer_table: Arc::clone(self.peer_table),
@@ -247,6 +249,7 @@ impl Setup<'_> {
         };
         self.tasks.spawn(locator.run(self.tasks.stop_token()));
         let removal_check = RemovalCheck {
+            // Asks the peers whether this replica was removed.
             me: *me,
             cluster: self.identity.cluster,
             raft: raft.clone(),

@@ -5,8 +5,8 @@
 //! timers, so leader changes do not extend a dead holder's grant.
 //!
 //! The state machine times a preemption (a takeover by a standby of higher priority) by the time in the log,
-//! which stalls after a wall clock was ahead. The leader therefore also times it on its monotonic clock, and
-//! proposes a transfer when it is overdue.
+//! which never goes back, and so stalls after an entry was stamped by a wall clock that ran ahead. The leader
+//! therefore also times it on its monotonic clock, and proposes a transfer when it is overdue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub struct Roles {
     pub(crate) cluster: ClusterId,
     pub(crate) started: Instant,
     pub(crate) proposer: Proposer,
-    pub(crate) barrier: ReadBarrier,
+    pub(crate) barrier: ReadBarrier, // Waits for a ReadIndex round.
     pub(crate) applied_state: AppliedState,
     /// Counts the changes of role holders. Waiters watch it, so that mere heartbeats do not wake them.
     pub(crate) holder_changes: watch::Sender<u64>,
@@ -50,6 +50,7 @@ impl Roles {
     pub async fn propose(&self, mut command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
         // Check the feature level first: a replica of an earlier release would stop at an unknown command.
         if self.applied_state.image().supports(&command).is_err() {
+            // `settled` becomes true once the members of a new cluster have agreed on a feature level.
             let mut settled = self.applied_state.settled();
             let is_settled = timeout_at(deadline, settled.wait_for(|settled| *settled))
                 .await

@@ -3,9 +3,9 @@
 //! A commit creates one revision, with its changes in write order, unless it changes nothing. Cloning is
 //! O(1), and so is the digest update for each changed row.
 //!
-//! Keys and values are opaque bytes here; a [`Table`](crate::Table) gives them types. The etcd store
-//! uses separate keyspaces, each with its own revision and history. They use [`SharedRows`], while the
-//! coordinator's metadata uses [`Packed`].
+//! Keys and values are opaque bytes here; a [`Table`](crate::Table) gives them types. The etcd store uses
+//! separate keyspaces, each with its own revision and history. Those keyspaces store their rows in
+//! [`SharedRows`], while the coordinator's metadata uses [`Packed`].
 
 pub(crate) mod cursor;
 pub(crate) mod history;

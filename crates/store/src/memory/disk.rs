@@ -180,6 +180,7 @@ impl MemoryDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits until the disk is not stalled, or `owner` no longer has it open.
     pub(super) async fn ready(&self, owner: &Arc<LogQueue>) {
         loop {
             let changed = self.changed.notified();
@@ -232,7 +233,7 @@ impl DiskState {
 }
 
 impl LogView {
-    /// Applies a write to the durable log. The store's in-memory log has already validated the write.
+    /// Applies a queued write to the durable log. The store's in-memory log has already validated the write.
     fn apply_job(&mut self, job: &Job) {
         let Job::Write(request) = job else { return };
         let replayed = match &request.write {

@@ -28,7 +28,7 @@ pub(super) struct Actor {
     pub(super) generator: RequestGenerator,
     pub(super) began: Instant,
     pub(super) pause: Duration,
-    pub(super) compact: Option<i64>,
+    pub(super) compact: Option<i64>, // The revision to compact to, once.
     pub(super) succeeded: Arc<AtomicU64>,
 }
 
@@ -52,7 +52,7 @@ impl Actor {
             }
             iteration += 1;
             let call = call(client, self.generator.next(), self.began).await;
-            let outcome = &call.told;
+            let outcome = &call.told; // `told` is the outcome that the client saw.
             match outcome {
                 CallOutcome::Answered(response) => {
                     self.generator.observe(response);

@@ -168,7 +168,7 @@ impl Scenario {
                     WorkStatus::Held { generation }
                 },
             };
-            let worker = node.work_as.expect("the node has a worker id");
+            let worker = node.work_as.expect("`work_as` is the session's worker id");
             let reports = image.assignments(worker).map(to_report).collect();
             let (session, epoch) = (node.id, node.epoch);
             self.run(&Command::Work(WorkCommand::Report {

@@ -32,8 +32,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// and source IP address.
 pub(crate) type OnEarlyDial = Arc<dyn Fn(Identity, Option<IpAddr>) + Send + Sync>;
 
-/// Accepts links until `stop`. While `me` is `None`, because the replica has no cluster yet, hellos get no
-/// response.
+/// Accepts links until `stop`. While `me` is `None`, because the replica has no cluster yet, handshakes
+/// (hellos) get no response.
 pub(crate) async fn serve(
     mut listener: Listener,
     me: watch::Receiver<Option<Identity>>,
@@ -43,7 +43,7 @@ pub(crate) async fn serve(
 ) {
     let mut connections = JoinSet::new();
     // The last foreign replica that was logged. It dials several times a second, and one warning is enough.
-    let warned_of = Arc::new(Mutex::new(None));
+    let last_warned = Arc::new(Mutex::new(None));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -65,7 +65,7 @@ pub(crate) async fn serve(
                 me.clone(),
                 Arc::clone(&on_early_dial),
                 Arc::clone(&peer_table),
-                Arc::clone(&warned_of),
+                Arc::clone(&last_warned),
             ));
         }
     }
@@ -77,7 +77,7 @@ async fn serve_link(
     me: watch::Receiver<Option<Identity>>,
     on_early_dial: OnEarlyDial,
     peer_table: Arc<PeerTable>,
-    warned_of: Arc<Mutex<Option<(ClusterId, NodeId)>>>,
+    last_warned: Arc<Mutex<Option<(ClusterId, NodeId)>>>,
 ) {
     let theirs = match timeout(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await {
         Ok(Ok(theirs)) => theirs,
@@ -98,8 +98,8 @@ async fn serve_link(
     }
     if theirs.cluster != me.cluster {
         let foreign = Some((theirs.cluster, theirs.node));
-        let mut warned_of = warned_of.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *warned_of, foreign) != foreign {
+        let mut last_warned = last_warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *last_warned, foreign) != foreign {
             tracing::warn!(
                 cluster = %theirs.cluster, node = theirs.node.0,
                 "a replica of another cluster connected to the liveness port; check its replica list"
@@ -107,7 +107,7 @@ async fn serve_link(
         }
         return;
     }
-    let _open = peer_table.open(theirs.boot);
+    let _open = peer_table.open(theirs.boot); // Records that the peer's process is connected.
     let mut frame = [0; FRAME_BYTES];
     while let Ok(Ok(_)) = timeout(SILENCE_MAX, stream.read_exact(&mut frame)).await {
         // Record the source as a possible address of the peer. Each probe renews this hint.

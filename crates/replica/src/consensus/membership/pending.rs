@@ -9,10 +9,10 @@ use quorate_types::{Member, NodeId};
 use super::plan::{self, Step, View};
 use super::{Applicant, JoinError, MemberChange};
 
-/// Checks that an applicant may join, and returns the node id that is reserved for it, if any.
+/// Checks that a replica (the applicant) may join, and returns the node id that is reserved for it, if any.
 ///
 /// With authentication on, a replica that lost its data directory needs no approval as long as its name and
-/// addresses are the same: the leader then sends data only to where it was sending it anyway.
+/// addresses are the same: the leader then sends data only to an address that is already a member's.
 pub(crate) fn authorize(
     view: &View,
     pending: &[PendingMember],
@@ -32,7 +32,7 @@ pub(crate) fn authorize(
     let has_same_peer =
         |member: &Member| member.name == joiner.name && member.peer_address == joiner.peer_address;
     if applicant.must_be_added && reserved.is_none() && !view.members.values().any(has_same_peer) {
-        return Err(JoinError::Unexpected);
+        return Err(JoinError::Unexpected); // etcd's rule: `member add` must come first.
     }
     if auth_is_on && reserved.is_none() && !view.members.values().any(is_same) {
         return Err(JoinError::NotAdded {
@@ -139,6 +139,7 @@ mod tests {
             pending(9, "e", "e:1", false),
         ];
         let cases = [
+            // Name, peer address, result: `None` is rejected, `Some(None)` joins with no reserved node id.
             ("a", "a:1", Some(None)),
             ("a", "x:1", None),
             ("x", "a:1", None),

@@ -89,9 +89,9 @@ mod tests {
             ("only the old set", &[&[1, 2, 3], &[1, 3, 4]], [1, 2], false),
             ("only the new set", &[&[1, 3, 4], &[1, 2, 3]], [1, 2], false),
         ];
-        for (name, sets, two, want) in cases {
+        for (name, sets, pair, want) in cases {
             let sets = sets.iter().map(|set| set.iter().copied().map(NodeId).collect());
-            let got = is_majority(&sets.collect::<Vec<_>>(), |voter| two.contains(&voter.0));
+            let got = is_majority(&sets.collect::<Vec<_>>(), |voter| pair.contains(&voter.0));
             assert_eq!(got, *want, "{name}");
         }
     }

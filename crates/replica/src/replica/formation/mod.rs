@@ -70,7 +70,7 @@ pub(crate) struct Formation {
     listed: Vec<MemberConfig>,
     /// The replica only joins a cluster, and never forms one.
     joins: bool,
-    etcd_membership: bool,
+    etcd_membership: bool, // Use etcd's rules: join only after `member add`, and allow renames.
     stateful_set: Option<StatefulSet>,
     survivors: Mutex<Survivors>,
     /// The cluster that the data directory belongs to, if any. It is known long before `group` is set.
@@ -82,7 +82,7 @@ pub(crate) struct Formation {
     has_candidate: AtomicBool,
     /// Ends the pause between two rounds when such a request arrives.
     candidate_arrived: Notify,
-    /// The latest call from a member of the directory's cluster that arrived before there was a group.
+    /// The latest call from a member of the directory's cluster that arrived before Raft was started.
     early_call: watch::Sender<Option<Caller>>,
 }
 
@@ -147,7 +147,7 @@ impl Formation {
         self.waiting.send_replace(String::new());
     }
 
-    /// Keeps a call that arrives before there is a group, for the [`copy_gate`].
+    /// Records a peer's call that arrives before Raft runs. The [`copy_gate`] uses it in its check.
     pub(crate) fn note_call(&self, metadata: &MetadataMap) {
         if self.group().is_none()
             && let Ok(caller) = Caller::read(metadata)
@@ -231,6 +231,7 @@ impl Formation {
         store: &dyn Store,
         network: &Arc<dyn Network>,
     ) -> Result<Placement, Fault> {
+        // `facts()` is the store's metadata: the directory's identity and the applied memberships.
         let members = || applied_members(&store.facts().memberships, store.snapshot().as_ref());
         let directory = match store.facts().identity {
             Some(directory)
@@ -269,7 +270,8 @@ impl Formation {
                 (is_new && missing.is_empty()).then(|| all_empty_since.unwrap_or_else(Instant::now));
             let all_empty_for = all_empty_since.map(|since: Instant| since.elapsed());
             let survey = match &self.stateful_set {
-                // Survey even if a listed pod stays down, so that the rest can find a recovered pod.
+                // Ask the unlisted pods even if a listed pod stays down, because one of them may hold a
+                // cluster that was recovered from its data.
                 Some(set) if is_new && (missing.is_empty() || started.elapsed() > DNS_CACHE_MAX) => {
                     set.survey(network).await
                 }
@@ -327,8 +329,8 @@ impl Formation {
         responses.extend(members.map(|(name, pod)| (name.clone(), pod.clone())));
     }
 
-    /// Why this replica must not use `placement` yet. `all_empty_for` is set if all listed replicas are
-    /// empty, to how long they have been.
+    /// Why this replica must not use `placement` yet. `all_empty_for` is how long all listed replicas have
+    /// had empty data directories, if they do.
     fn reason_to_wait(
         &self,
         placement: &Placement,
@@ -418,8 +420,8 @@ impl Formation {
     }
 
     /// Asks the listed peers for their cluster until a majority is known. Returns a fault if that is not
-    /// `mine`. Otherwise a replica that got the directory of its namesake in another cluster would wait for
-    /// votes forever.
+    /// `mine`. Otherwise a replica that got the directory of a replica of the same name in another cluster
+    /// would wait for votes forever.
     pub(crate) async fn check_peers_cluster(
         &self,
         mine: ClusterId,
@@ -481,7 +483,7 @@ mod tests {
         assert_eq!(identity.cluster_id[..], ClusterId(6).to_bytes());
         assert!(
             identity.members.is_empty(),
-            "it knows no members before its log is read"
+            "the replica knows no members before its log is read"
         );
     }
 }

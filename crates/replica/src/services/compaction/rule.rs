@@ -174,7 +174,13 @@ mod tests {
                 &[],
                 &[(1, 50), (4, 51)],
             ),
-            ("retried", 100, &[1, 150, 150, 150], &[1], &[(1, 50), (2, 50)]),
+            (
+                "failure, retry",
+                100,
+                &[1, 150, 150, 150],
+                &[1],
+                &[(1, 50), (2, 50)],
+            ),
             ("keep only the current revision", 0, &[1, 7, 7], &[], &[(1, 7)]),
         ];
         for (case, kept, revisions, fails, want) in cases {

@@ -65,7 +65,7 @@ struct Orphan {
 pub(crate) type Restored = (KvGrant, Duration);
 
 impl Orphans {
-    /// Whether this connection has broken, so that its renewal was sent before the break.
+    /// Whether `connection` is the broken one that orphaned `lease`. Its renewals then predate the break.
     pub(crate) fn is_from_broken(&self, lease: KvGrant, connection: u64) -> bool {
         let orphan = self.orphans.get(&lease);
         connection != 0 && orphan.is_some_and(|orphan| orphan.broke.connection == connection)

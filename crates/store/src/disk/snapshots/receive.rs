@@ -29,10 +29,10 @@ struct Receiving {
 
 /// The handle of a snapshot that is being received.
 pub(in crate::disk) struct Inbox {
-    files: Files,
+    files: Files, // Runs jobs on the thread that does the snapshot file I/O.
     id: SnapshotId,
     path: PathBuf,
-    handle: u64,
+    handle: u64, // Identifies this transfer. It is superseded once `snapshots.inbox` holds another id.
     arrived: u64,
     receiving: Option<Receiving>,
 }
