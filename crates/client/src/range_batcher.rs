@@ -46,17 +46,17 @@ impl RangeBatcher {
     pub(crate) fn start<G: RangeSource>(core: &Arc<Core>, source: impl Fn() -> G) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_MAX);
         let sources = std::iter::repeat_with(source).take(IN_FLIGHT_MAX).collect();
-        let mut views = core.topology.views();
+        let mut topology_updates = core.topology.views();
         core.spawn(async move {
             tokio::select! {
                 () = serve(sources, queue) => {}
-                () = closed(&mut views) => {}
+                () = closed(&mut topology_updates) => {}
             }
         });
         Self(requests)
     }
 
-    /// Allocates `count` consecutive numbers within the call timeout. `count` must fit into one request.
+    /// Allocates `count` consecutive numbers, which must fit into one request. `name` names the call.
     pub(crate) async fn take(&self, name: &str, count: u64, handle: &Handle) -> Result<Range<u64>, Error> {
         let closed_error = || Error::closed(Outcome::NotExecuted);
         let (first, taken) = oneshot::channel();

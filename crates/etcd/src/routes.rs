@@ -46,7 +46,7 @@ pub fn routes(
     tasks: &TaskTracker,
 ) -> Routes {
     let (request_bytes, bytes_max) = (settings.request_bytes(), settings.message_bytes_max());
-    let guard = tokens.guard.clone();
+    let guard = tokens.guard.clone(); // Checks each caller's permissions.
     let watch = watch::Watch::new(replica.clone(), guard.clone(), shutdown.clone());
     let watch = Arc::new(watch.with_progress_every(settings.watch_progress_every));
     tasks.spawn(watch.background_task());
@@ -91,6 +91,7 @@ pub fn routes(
         .add_service(ClusterServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(MaintenanceServer::new(maintenance).max_decoding_message_size(bytes_max));
     let routes = with_proxy_routes(routes, replica.clone(), guard);
+    // The gate rejects calls while this replica has lost contact with the leader.
     let contact = replica.contact();
     let shared = Arc::new((replica, shutdown.clone(), contact));
     let every_call = middleware::from_fn(move |request: Request, next: Next| {
@@ -107,7 +108,7 @@ pub fn routes(
     Routes::from(routes.into_axum_router().layer(every_call))
 }
 
-/// Adds the calls that only `quorate proxy` uses: [`HELLO`] and [`RENEW_TOKEN`].
+/// Adds the calls that only `quorate proxy` uses: [`HELLO`], a no-op probe, and [`RENEW_TOKEN`].
 fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
     let hello = || async { Status::ok("").into_http::<Body>() };
     let renew = move |request: Request| {

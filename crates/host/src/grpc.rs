@@ -62,7 +62,7 @@ pub fn connect_lazy_recording(
 }
 
 /// Like [`connect_lazy_recording`], for links that may be slow: a ping that waits behind data does not end
-/// the connection. See [`Monitored`].
+/// the connection. [`Monitored`] replaces the ping timeout, and [`Traffic`] counts the bytes transferred.
 #[must_use]
 pub fn connect_lazy_monitored(
     endpoint: Endpoint,
@@ -89,6 +89,7 @@ pub fn connect_lazy_monitored(
     (endpoint.connect_with_connector_lazy(connector), traffic)
 }
 
+/// Dials `uri`. The [`Diagnosed`] wrapper records read errors, and detects an unexpected TLS server.
 async fn dial(
     network: Arc<dyn Network>,
     uri: Uri,

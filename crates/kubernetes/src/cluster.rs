@@ -49,6 +49,7 @@ impl Cluster {
 
     async fn from_leader(client: &Client) -> Result<Self, ClientError> {
         let mut unstarted = match client.cluster().pending_members().await {
+            // The caller may lack the permission, or the server may not know this call.
             Err(ClientError::Denied { .. } | ClientError::Protocol { .. }) => Vec::new(),
             unstarted => unstarted?,
         };

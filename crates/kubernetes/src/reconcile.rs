@@ -135,6 +135,7 @@ impl Reconciler<'_> {
                 .await?;
             self.auth_enabled_in = Some(cluster.id.clone());
         }
+        // Execute the step that `plan::next` chooses, if any remains.
         pass.advance(&cluster, plan::next).boxed_local().await?;
         check::backups(client, set).await
     }

@@ -118,6 +118,7 @@ impl Upstream {
         let (mut id, mut error, mut pause) = (None, None, PAUSE_MIN);
         while let Ok(link) = timeout_at(until, self.link()).await {
             let has_id = kind == Kind::Write && link.connection.supports_request_ids;
+            // This replica cannot deduplicate the write, so wait until the proxy switches to another replica.
             if attempts.may_be_applied && !has_id {
                 match timeout_at(until, link.replaced()).await {
                     Ok(()) => continue,
@@ -182,7 +183,8 @@ impl Upstream {
         Ok(())
     }
 
-    /// Buffers the whole response, so that a failure midway can be retried. Streams what exceeds the budget.
+    /// Buffers the whole response, so that a failure midway can be retried. Streams the rest of a response
+    /// that exceeds the memory budget.
     async fn attempt(
         &self,
         link: &Link,

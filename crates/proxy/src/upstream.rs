@@ -20,6 +20,7 @@ const REDIAL_AFTER: Duration = Duration::from_millis(50);
 pub(crate) struct Cluster {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) write_ids: WriteIds,
+    /// The memory budget for buffered responses.
     pub(crate) responses: Budget,
     pub(crate) metrics: Arc<Metrics>,
 }
@@ -46,6 +47,7 @@ impl Link {
 
 pub(crate) struct Upstream {
     pub(crate) cluster: Arc<Cluster>,
+    /// Makes the connection to the replica close or go silent when the client's own connection does.
     pub(crate) lifetime: Lifetime,
     /// One call dials while it holds this lock, so that the client's other calls reuse that connection.
     link: Mutex<Option<Link>>,

@@ -42,7 +42,6 @@ where
 /// Routes the requests of a connection, of either HTTP version.
 pub(crate) struct ConnectionService {
     pub(crate) routes: MeteredRoutes,
-    /// The routes for everything that is not gRPC.
     pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
     pub(crate) certificate_name: Option<CertificateName>,

@@ -1,6 +1,6 @@
 //! TLS for one replica.
 //!
-//! Loading detects anything for which the other replicas would reject this one: a wrong CA, a missing host
+//! Loading fails if the other replicas would reject the certificate: for a wrong CA, a missing host
 //! name or a missing key usage. Replicas use TLS 1.3 with each other. Clients may also use TLS 1.2.
 
 use std::collections::BTreeSet;

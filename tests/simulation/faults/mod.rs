@@ -30,7 +30,7 @@ const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
-/// The name under which a power loss of all replicas is counted. Each host gets a [`FaultKind::PowerLost`].
+/// The name in reports of a power loss of all replicas. Each host also gets a [`FaultKind::PowerLost`].
 const BLACKOUT: &str = "power cut of all replicas at once";
 /// The name under which a wiped volume is counted. It comes with a [`FaultKind::Killed`].
 const WIPED: &str = "volume lost";
@@ -41,7 +41,7 @@ pub(crate) struct Targets {
     /// The client hosts. The last one only reads.
     pub(crate) clients: Vec<String>,
     pub(crate) rules: Rules,
-    pub(crate) oracle: Oracle,
+    pub(crate) oracle: Oracle, // Checks the invariants and logs the run.
     /// The maximum message latency while the network is healthy.
     pub(crate) latency_max: Duration,
     /// This run has no network faults.
@@ -160,6 +160,7 @@ pub(crate) struct FaultInjector {
     pub(crate) injected: BTreeMap<&'static str, u64>,
     /// At most one volume is wiped in a run, because a second could lose acknowledged writes.
     may_wipe: bool,
+    /// The faults that involve copies of data directories.
     copies: Copies,
     slow_period: Option<SlowPeriod>,
 }

@@ -22,6 +22,7 @@ const INDEX_RESULT_BYTES_MAX: usize = 512 * 1024;
 pub(super) struct HandlerRunner {
     pub(super) assignments: Arc<SharedAssignments>,
     pub(super) handlers: Arc<Handlers>,
+    /// The session id and epoch, which the handlers attach to their writes.
     pub(super) fence: Fence,
     pub(super) session: watch::Receiver<SessionState>,
     pub(super) states: watch::Sender<WorkerState>,
@@ -133,6 +134,7 @@ impl HandlerRunner {
     }
 }
 
+/// Runs the take handler of a query channel, which makes this worker the leader of the shard.
 async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> ActionResult {
     let generation = shard.assignment().generation;
     let Some(on_lead) = &handlers.on_lead else {

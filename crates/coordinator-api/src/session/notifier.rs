@@ -172,7 +172,7 @@ impl Notifier {
         subscription.mark_sent(view);
         message.view = view.map_or(0, |view| view.0);
         deferred.ready.clear();
-        // Do not advance past a deferred release, which a worker that resumes elsewhere must still receive.
+        // Do not advance past a deferred release, which the worker must still get if it reconnects.
         if deferred.waiting.is_empty() {
             *known_revision = until;
         }

@@ -195,7 +195,7 @@ mod tests {
         assert!(state.apply(&alter("", &[("a", "1"), ("b", "2")], &[])).is_ok());
         assert!(state.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
         let image = state.image();
-        let database = image.describe_database("").expect("the object exists");
+        let database = image.describe_database("").expect("the database exists");
         assert_eq!(database.properties, [("b".to_owned(), "3".to_owned())].into());
         assert!(state.apply(&alter("", &[("b", "3")], &["a"])).is_ok());
         assert_eq!(state.image().revision(), image.revision());

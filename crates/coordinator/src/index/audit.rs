@@ -30,7 +30,6 @@ pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
 
 /// Checks all index definitions, tasks and results. `collections` must be all collections, in id order.
 pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), Inconsistency> {
-    // The third element is the job's target, which for an index job is the index id.
     let jobs: BTreeSet<_> = job::all(rows)
         .map(|job| (job.kind, job.collection, job.target_id))
         .collect();
@@ -64,7 +63,7 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
             expected.extend(to_build.map(|segment| (index.collection, segment.id, index.id)));
         }
     }
-    // A task or result that is not expected is valid, once, while a job builds or removes its index. Only
+    // An unexpected task or result is valid while a job builds or removes its index, unless duplicated. Only
     // then is its segment looked up, because a lookup for every result in the state would be slow.
     let mut unexpected = BTreeSet::new();
     let mut check_build = |collection: CollectionId, segment: SegmentId, index: IndexId| {

@@ -97,7 +97,7 @@ pub struct ServedSegment {
     /// The number of rows; 0 if the segment is purged and a node has yet to release it.
     pub rows: u64,
     pub is_served: bool,
-    /// Whether it is being released.
+    /// Whether the segment is being released.
     pub is_leaving: bool,
     /// The node that serves it or is loading it; `None` if it is unassigned.
     pub worker: Option<WorkerId>,
@@ -115,6 +115,7 @@ const BULK_LOOKUP_SEGMENTS: u64 = 1_000;
 
 /// Computes the progress of a load, in O(segments of the collection).
 pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
+    // `live.server` returns the worker that has confirmed a work item in a session that is still live.
     let mut live = LiveEpochs::default();
     let mut progress = LoadProgress::default();
     for shard in 0..shards(rows, load) {
@@ -140,6 +141,7 @@ pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
                     live.server(rows, work).is_some()
                 }
             };
+            // `is_covered`: the shard leader or the compaction's inputs serve the rows meanwhile.
             served.count(is_served || is_covered(rows, &mut live, replica.id, &segment));
         }
     }

@@ -15,21 +15,21 @@ const BACKOFF_MS_MAX: u64 = 60_000;
 /// The assignment state of a work item.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkState {
-    /// The worker that it is assigned to.
+    /// The worker that the item is assigned to.
     pub holder: Option<WorkerId>,
-    /// The worker that it is moving to.
+    /// The worker that the item is moving to.
     pub next: Option<WorkerId>,
-    /// The previous holder, which has yet to release it.
+    /// The previous holder, which has yet to release the item.
     pub former: Option<WorkerId>,
     /// Whether the item is no longer needed. It is deleted once its last worker has released it.
     pub retired: bool,
     /// Rises when the item's content has changed and must be reloaded.
     pub generation: u32,
-    /// The load that it puts on a worker, in the unit of its kind.
+    /// The load that the item puts on a worker, in the unit of its kind.
     pub weight: u64,
     /// Items with a higher priority are placed first.
     pub priority: u32,
-    /// The log time at which it became unassigned, or at which its backoff ends.
+    /// The log time at which the item became unassigned, or at which its backoff ends.
     pub free_at: LogTime,
     /// The number of consecutive failures.
     pub failures: u32,

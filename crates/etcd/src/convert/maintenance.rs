@@ -59,7 +59,8 @@ pub(crate) fn status(
     }
 }
 
-/// Downgrades are not supported, so both results are errors: `Err` for an invalid version, else `Ok`.
+/// Downgrades are not supported, so this always returns an error for the client: `Err` rejects the target
+/// version, and `Ok` holds the error for any other action.
 pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<AdminError, Invalid> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(if is_version(&request.version) {

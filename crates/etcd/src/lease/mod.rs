@@ -39,6 +39,7 @@ use policy::LeasePolicy;
 
 pub(crate) struct Lease<R> {
     replica: R,
+    /// Authenticates callers and checks their permissions.
     guard: Guard,
     /// Ends the keepalive streams, so that their clients move to another replica.
     shutdown: CancellationToken,
@@ -133,12 +134,14 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         let credentials = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let lease = request.id;
-        let need = if request.keys {
+        let permission = if request.keys {
             KvRequirement::ReadLease(lease)
         } else {
             KvRequirement::Authenticated
         };
-        let required = self.guard.require(&self.replica, &credentials, &need, deadline);
+        let required = self
+            .guard
+            .require(&self.replica, &credentials, &permission, deadline);
         required.await.map_err(error::denied)?;
         let time = self.replica.lease_time(lease, deadline).await;
         let time = time.map_err(error::unavailable)?;
@@ -146,7 +149,7 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         // Authorise again, against the state from which the keys are read.
         let image = self
             .guard
-            .check_read(&self.replica, image, &credentials, &need, deadline)
+            .check_read(&self.replica, image, &credentials, &permission, deadline)
             .await?;
         let keys = if time.is_some() && request.keys {
             image.kv_lease_keys(lease).cloned().collect()
@@ -161,10 +164,10 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
         let image = self.replica.read(deadline).await.map_err(error::unavailable)?;
-        let need = KvRequirement::ReadLeases;
+        let permission = KvRequirement::ReadLeases;
         let image = self
             .guard
-            .check_read(&self.replica, image, &credentials, &need, deadline)
+            .check_read(&self.replica, image, &credentials, &permission, deadline)
             .await?;
         let header = self.replica.header(image.kv_revision());
         Ok(Response::new(convert::leases(header, &image.kv_leases())))

@@ -66,7 +66,8 @@ pub(super) struct WatchStream<R, S> {
     outgoing: Outgoing,
     progress: Progress,
     ticks: Interval,
-    /// A watch was created while no leader could confirm that authentication is off.
+    /// A watch was created while no leader could confirm that authentication is off. Its permissions were
+    /// not checked, so the stream must end if authentication turns out to be on.
     has_unconfirmed_watch: bool,
     /// Resolves with an error when this replica wants the client to move to another replica.
     gate_rejection: BoxFuture<'static, Status>,
@@ -424,6 +425,7 @@ impl<R: ReplicaApi> Caller<R> {
             range_end: &request.range_end,
         };
         let deadline = Instant::now() + REQUEST_TIMEOUT_MAX;
+        // Get a recent view of the state. Without a leader, it is not confirmed to be current.
         let recent = guard.recent(&replica, deadline).await;
         let recent = recent.map_err(error::unavailable)?;
         let admitted = guard

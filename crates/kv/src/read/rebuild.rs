@@ -89,7 +89,7 @@ impl<'a> Replay<'a> {
         Some(())
     }
 
-    /// Replays the next `count` changes for later ranges to see. `None` if one is outside the given range.
+    /// Replays the next `count` changes, so that later reads see them. `None` if one is outside the range.
     fn write(&mut self, count: usize, key: &[u8], range_end: &[u8]) -> Option<&'a [Change]> {
         let changes = self.changes.split_off(..count)?;
         let is_in_range = |changed: &[u8]| match range_end {

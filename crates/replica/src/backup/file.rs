@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_format::envelope;
-use quorate_format::raft::{Membership, Small};
+use quorate_format::raft::{Membership, Small}; // `Small` provides the decoder `Membership::open`.
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
 use quorate_machine::{Counts, Image, Machine};

@@ -1,7 +1,7 @@
 //! Forms or joins a cluster, and then starts all layers.
 //!
-//! The identity is on disk before any peer learns of it. Any failure here is a fault, which stops the
-//! replica.
+//! The replica's cluster and node id (its placement) are on disk before any peer learns of them. Any failure
+//! here is a fault, which stops the replica.
 
 use std::sync::Arc;
 
@@ -44,6 +44,7 @@ impl Start {
             .formation
             .find_placement(&**store, &self.host.network)
             .await?;
+        // `facts` is the metadata that the store found in the data directory.
         if store.facts().identity.is_none() {
             store
                 .save_identity(placement.directory.clone())
@@ -69,6 +70,7 @@ impl Start {
                 else => {}
             }
         });
+        // A replica that runs on a copy of another member's data directory must never take part in Raft.
         let check = CopyCheck {
             me: identity,
             started: self.inner.started,

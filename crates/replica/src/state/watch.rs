@@ -29,8 +29,9 @@ pub(crate) struct WatchHub {
 pub struct Watcher {
     next: Revision,
     applied_state: AppliedState,
+    /// The latest revision that watchers may see.
     announced: watch::Receiver<Revision>,
-    /// Read from history and not delivered yet.
+    /// The change sets that were read from the history and are not delivered yet.
     page: VecDeque<Arc<ChangeSet>>,
     _slot: Slot,
 }
@@ -175,8 +176,8 @@ mod tests {
     async fn a_watcher_gets_the_changes_in_an_installed_snapshot() {
         let applied_state = AppliedState::new(Machine::genesis());
         create(&mut applied_state.machine(), 0..10);
-        applied_state.publish();
-        applied_state.announce();
+        applied_state.publish(); // Makes the entries visible to readers.
+        applied_state.announce(); // Wakes the watchers.
         let known = *applied_state.subscribe().borrow();
         let mut watcher = WatchHub::new(applied_state.clone())
             .watch(known.next())

@@ -14,7 +14,7 @@ use crate::snapshot::{ReadError, Snapshot, verify};
 pub(super) const FLUSH_BYTES: u64 = 4 * 1024 * 1024;
 pub(super) const READ_BUFFER_BYTES: usize = 256 * 1024;
 
-/// The snapshot directory, owned by the files thread.
+/// The snapshot directory, owned by the thread that reads and writes snapshot files.
 pub(super) struct SnapshotFiles {
     pub(super) directory: PathBuf,
     pub(super) newest: Option<PathBuf>,

@@ -54,6 +54,7 @@ macro_rules! call {
     }};
 }
 
+/// Like `call!`, for a call that opens a stream. Returns the stream.
 macro_rules! open {
     ($recorder:ident, $($call:tt)+) => {{
         let response = timeout(CALL_TIMEOUT, $recorder.client.$($call)+).await;

@@ -116,9 +116,13 @@ mod tests {
             ("unconfirmed report", &[(1, 10), (2, 20), (3, 30), (4, 40)], ""),
             ("compacted", &[(20, 30), (3, 30)], ""),
             ("compacted twice", &[(21, 60)], ""),
-            ("lost", &[(1, 10), (2, 20)], "binlog 3 was accepted, and is lost"),
             (
-                "duplicate",
+                "a lost binlog",
+                &[(1, 10), (2, 20)],
+                "binlog 3 was accepted, and is lost",
+            ),
+            (
+                "a binlog is listed beside its compaction output",
                 &[(1, 10), (21, 60)],
                 "binlog 1 counts more than once",
             ),

@@ -14,7 +14,7 @@ pub enum Location {
 impl Location {
     pub(super) fn address(self) -> Ipv4Addr {
         match self {
-            // Beyond 200 hosts, far more than any group has, the addresses wrap around and collide.
+            // Beyond 200 hosts, far more than any cluster has, the addresses wrap around and collide.
             Self::Host(host) => Ipv4Addr::new(10, 77, 0, u8::try_from(host % 200 + 1).unwrap_or(u8::MAX)),
             Self::Test => Ipv4Addr::new(10, 77, 0, 254),
         }

@@ -45,12 +45,12 @@ writes! {
         },
     )), Reply::Coordinator(CoordinatorReply::Data(DataReply::Saved { gone })) => { gone_segment_ids: gone.into_proto() };
 
-    // `stale` lists the request's indexes of the channels that are not assigned to this worker.
+    // `stale` lists the positions, in the request, of the channels that are not assigned to this worker.
     UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse as Command::from(
         DataCommand::UpdateChannelCheckpoint {
             session: LeaseId(self.session_id),
             epoch: Epoch(self.epoch),
-            channels: list("channels", self.channels, CHANNELS_PER_REQUEST_MAX, moved_checkpoint)?,
+            channels: list("channels", self.channels, CHANNELS_PER_REQUEST_MAX, checkpoint_update)?,
         },
     ), Reply::Coordinator(CoordinatorReply::Data(DataReply::CheckpointsUpdated { not_assigned })) =>
         { stale: not_assigned };
@@ -118,7 +118,7 @@ fn saved_segment(segment: v1::SavedSegment) -> Result<SegmentReport, Malformed> 
     })
 }
 
-fn moved_checkpoint(channel: v1::ChannelCheckpoint) -> Result<CheckpointUpdate, Malformed> {
+fn checkpoint_update(channel: v1::ChannelCheckpoint) -> Result<CheckpointUpdate, Malformed> {
     let checkpoint = channel
         .checkpoint
         .ok_or_else(|| Malformed::missing("checkpoint"))?;

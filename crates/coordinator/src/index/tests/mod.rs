@@ -66,7 +66,7 @@ fn open_index_node(log: &mut TestState) -> (LeaseId, Epoch) {
     }
 }
 
-/// A test state machine (`log`, read through `image()`) with the collection `books` and an index node.
+/// A test state machine (the field `log`) with the collection `books` and an index node.
 struct Scenario {
     log: TestState,
     collection: CollectionId,

@@ -1,7 +1,8 @@
 //! The liveness link to one peer: dials, exchanges hellos, probes, and redials.
 //!
 //! Every event goes to the [`PeerTable`] in order. After a break, the same address is redialled at once,
-//! because only that address can prove a crash, and again within milliseconds if it does not respond.
+//! and again within milliseconds if it does not respond. Only that address can prove a crash: by refusing the
+//! connection, or by responding with a new boot id (the id of one run of the process).
 //! [`super::evidence`] interprets the events.
 
 use std::io;
@@ -122,6 +123,7 @@ impl Link {
 
     /// Like [`Self::try_address`], but a failure is no evidence: the address may never have been the peer's.
     async fn try_hint(&self, address: SocketAddr, dial_timeout: Duration) -> bool {
+        // `dial_place` dials a resolved address; the host name is only for TLS verification.
         let dialing = self.network.dial_place(address, &self.peer.liveness_address);
         let Ok(Ok(mut stream)) = timeout(dial_timeout, dialing).await else {
             return false;
@@ -217,6 +219,7 @@ impl Link {
         hello::decode_hello(&remote).map_err(io::Error::other)
     }
 
+    /// `fast_peer` names the peer that is probed more often (the leader), and its probe interval.
     fn probe_timer(&self, fast_peer: Option<(NodeId, Duration)>) -> Interval {
         let fast_peer = fast_peer.filter(|(node, _)| *node == self.peer.node);
         let mut timer = interval(fast_peer.map_or(PROBE_INTERVAL, |(_, period)| period.min(PROBE_INTERVAL)));

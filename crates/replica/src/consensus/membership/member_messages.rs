@@ -104,6 +104,7 @@ fn to_rejection(error: MemberError) -> wire::MembersRefused {
             reachable,
             needed,
         } => Why::QuorumAtRisk(wire::QuorumAtRisk {
+            // Whether the voters after the change (`FUTURE`) or before it (`PRESENT`) lack a quorum.
             future: whose == FUTURE,
             voters: voters as u64,
             reachable: reachable as u64,

@@ -17,7 +17,7 @@ use quorate_host::{BoxFuture, Listener, Network, Stream};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, timeout};
 
-/// A hint that is not repeated expires after this. It allows a joining replica to save its identity first.
+/// A hint that is not repeated expires after this, which gives a joining replica time to save its identity.
 const HINT_TTL: Duration = Duration::from_secs(10);
 const HINTS_MAX: usize = 64;
 /// If a verified address has not accepted a connection after this, the host name is tried as well.
@@ -142,6 +142,7 @@ impl Network for VerifiedFirstNetwork {
         })
     }
 
+    /// Dials a resolved address; `name` is the host name for TLS verification.
     fn dial_place<'a>(
         &'a self,
         socket_address: SocketAddr,
@@ -150,6 +151,7 @@ impl Network for VerifiedFirstNetwork {
         self.inner.dial_place(socket_address, name)
     }
 
+    /// Checks only whether anything listens at the address.
     fn knock(&self, socket_address: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
         self.inner.knock(socket_address)
     }

@@ -1,4 +1,5 @@
-//! Tests of the decision to wait, form or join.
+//! Tests of a starting replica's decision to wait, to form a cluster or to join one. A `Placement` means that
+//! the replica knows its cluster and node id. An incarnation is the id of a data directory.
 
 use super::*;
 
@@ -34,7 +35,7 @@ fn empty_peer(incarnation: u128) -> PeerIdentity {
     }
 }
 
-/// A member of cluster 7 whose membership has `a` with this incarnation (data directory id), or is empty.
+/// A member of cluster 7 whose membership has `a` with this incarnation, or is empty.
 fn member_of_7(a: Option<Incarnation>) -> PeerIdentity {
     let members = a
         .into_iter()
@@ -125,7 +126,7 @@ fn an_identity_without_a_log_forms_the_same_cluster_again() {
     };
     let cases: &[(&str, ClusterId, &[(&str, PeerIdentity)], &[&str], &str)] = &[
         (
-            "the others are empty",
+            "b and c are empty",
             abc_cluster_id(),
             &[("b", empty_peer(0xb)), ("c", empty_peer(0xc))],
             &[],
@@ -261,7 +262,7 @@ fn an_empty_replica_waits_forms_or_joins() {
             "wait: waiting for c",
         ),
         (
-            "lists differ",
+            "the replica lists differ",
             &[("b", empty_peer(0xb)), ("c", other_list)],
             &[],
             "wait: waiting for the replica lists to agree",
@@ -315,7 +316,7 @@ fn an_empty_replica_waits_forms_or_joins() {
             "member: node 1, gets the log from the leader",
         ),
         (
-            "two clusters",
+            "b and c belong to different clusters",
             &[("b", member_of_7(Some(MINE))), ("c", in_cluster_8)],
             &[],
             "wait: waiting for the peers to belong to one cluster",

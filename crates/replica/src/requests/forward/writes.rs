@@ -68,7 +68,8 @@ impl ForwardedWrites {
         }
         match timeout_at(deadline, receiver).await {
             Ok(Ok(attempt)) => attempt,
-            // The write may have been sent before the deadline passed or the replica stopped.
+            // The deadline passed or the replica stopped. The write may have been sent, so its outcome is
+            // unknown.
             Ok(Err(_)) | Err(_) => Attempt::Lost,
         }
     }

@@ -34,6 +34,7 @@ fn with_sessions(count: u64) -> Image {
 }
 
 #[tokio::test(start_paused = true)]
+// The proxy kills a fenced lease's holder before the TTL ends, so it relies on the exact TTL.
 async fn a_fenced_lease_is_neither_shortened_nor_extended() {
     const TTL: Duration = Duration::from_secs(10);
     let (fenced, follower) = (crate::fenced_lease_id(u64::MAX), NodeId(2));

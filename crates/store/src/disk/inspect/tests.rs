@@ -1,4 +1,4 @@
-//! Exhaustive checks on small logs: every flipped bit, every truncation and every missing chunk.
+//! Tests of `inspect`, which checks the log on opening: every flipped bit, truncation and missing chunk file.
 #![allow(clippy::unwrap_used)]
 
 use raft_log::codeq::Encode;
@@ -51,7 +51,7 @@ async fn sample() -> (tempfile::TempDir, PathBuf, Vec<PathBuf>) {
 
 fn contents(view: &LogView) -> (LogState, Vec<Entry>) {
     let Lookup::InMemory(entries) = view.read(0, u64::MAX, usize::MAX) else {
-        panic!("the tail is unbounded here");
+        panic!("all entries should be in memory");
     };
     (view.state(), entries)
 }
@@ -214,7 +214,7 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
     );
     assert!(
         zero_and_flip(intact.len(), second_offset + 100).is_err(),
-        "without trailing zeros, it is damage"
+        "a flipped bit without trailing zeros is damage"
     );
 
     drop(zero_and_flip(second_offset / 512 * 512 + 1024, second_offset + 1));

@@ -48,7 +48,7 @@ pub struct WatchViolation {
     pub revision: i64,
 }
 
-/// Checks all watches. Each guarantee is reported at most once for each watch.
+/// Checks all watches up to the final revision `end`. Reports each guarantee at most once for each watch.
 pub(super) fn check(
     watches: &[RecordedWatch],
     history: &History<'_>,

@@ -25,8 +25,9 @@ use crate::consensus::raft::types::{LogId, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
+/// An index that no log reaches.
 const BEYOND_THE_LOG: u64 = u64::MAX / 2;
-/// How long to wait for openraft before the lease is renewed again. Not longer than any heartbeat interval.
+/// How long to wait for openraft to accept a leader lease renewal. Not longer than any heartbeat interval.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub(crate) fn respond(
