@@ -28,10 +28,13 @@ struct Search {
 /// its name plants the bug and shows that it is found. `Bug::description` explains each bug.
 fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
+        // An election starts without failure reports from a majority.
         Bug::NoWitnesses => {
             Some("consensus::failover::failure_reports::tests::a_majority_picks_the_longest_log")
         }
+        // A voter ignores the leader's lease merely because the vote request asks it to.
         Bug::BypassFromWire => Some("consensus::failover::vote_gate::tests::bypass_needs_own_evidence"),
+        // A heartbeat response also confirms reads that arrived after the heartbeat was sent.
         Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
         Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
@@ -39,7 +42,7 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
     }
 }
 
-/// Returns message fragments, one of which a run must print to have found this bug and not another.
+/// Returns the bug's symptoms: a failed run has found this bug only if it prints one of these fragments.
 fn symptoms(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::NoReadBarrier => &["stale", "was known before it was called"],

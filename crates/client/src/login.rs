@@ -23,7 +23,7 @@ const REJECTION_KEPT_FOR: Duration = Duration::from_secs(1);
 pub(crate) struct Login {
     credentials: Mutex<Credentials>,
     token: Mutex<Option<HeaderValue>>,
-    /// The latest rejection. Locked during a login, so that concurrent calls share one.
+    /// The latest rejection. Locked during a login, so that concurrent calls share one login.
     rejection: tokio::sync::Mutex<Option<(Instant, Status)>>,
 }
 

@@ -205,6 +205,7 @@ async fn snapshot_chunks_report_the_remaining_bytes() {
         .iter()
         .map(|chunk| (&chunk.blob[..], chunk.remaining_bytes))
         .collect();
+    // The test replica's snapshot consists of these three chunks.
     assert_eq!(seen, [(&b"piece"[..], 7), (b"by", 5), (b"piece", 0)]);
 
     service.replica.fail_without_leader();

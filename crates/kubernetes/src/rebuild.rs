@@ -14,7 +14,7 @@ use crate::stateful_set::{Rebuild, StatefulSet};
 /// The rebuild that this process's Helm release asks for.
 #[derive(Debug)]
 pub struct RebuildRequest {
-    /// The rebuild that may be started, as the pod template names it.
+    /// The name of the rebuild that this process may start, from its pod template.
     pub rebuild: Option<String>,
     /// The backup, if that rebuild is a restore.
     pub restore: Option<PathBuf>,
@@ -71,16 +71,16 @@ pub(crate) async fn advance(
         records.set_progress(name, progress).await?;
         return Err(Error::Retry(format!("{name} is requested")));
     };
-    let line = match rebuild_plan::next(set, rebuild, &progress) {
+    let message = match rebuild_plan::next(set, rebuild, &progress) {
         Step::Done => return Ok(progress.failure.map(|why| failure(name, &why))),
         Step::Wait(why) => return Err(waiting(&set.explain(&why))),
         Step::Record(progress) => {
-            let line = match &progress.failure {
+            let message = match &progress.failure {
                 Some(why) => why.clone(),
                 None => format!("{} pods are left", progress.pending.len()),
             };
             records.set_progress(name, progress).await?;
-            line
+            message
         }
         Step::Delete(pods) => {
             for pod in &pods {
@@ -90,7 +90,7 @@ pub(crate) async fn advance(
             format!("restarting {}", names.join(", "))
         }
     };
-    Err(Error::Retry(format!("{name}: {line}")))
+    Err(Error::Retry(format!("{name}: {message}")))
 }
 
 /// The initial progress record of a rebuild. A rebuild that must not run is recorded as failed, because its
@@ -107,8 +107,9 @@ async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -
     if request.rollback {
         return Ok(progress.failed("a rollback never starts a restore or a recovery"));
     }
-    // Only the reconciler of the requesting Helm release has the backup file, so any other one waits. Chart
-    // 0.2.0, whose rebuild names have no dot, does not identify that reconciler, so skip the check.
+    // Each Helm release runs this code in its own reconciler process. Only the reconciler of the requesting
+    // release has the backup file, so any other reconciler waits. Chart 0.2.0, whose rebuild names have no
+    // dot, does not identify that reconciler, so skip the check.
     if request.rebuild.as_ref() != Some(&rebuild.name) && rebuild.name.contains('.') {
         let name = &rebuild.name;
         return Err(waiting(&format!("a newer reconciler must start {name}")));

@@ -1,8 +1,8 @@
 //! Decides which workers are eligible for an assignment, and picks the best one.
 //!
-//! All rules and `explain` use this module, so they agree. The best worker is the least utilized one. A
-//! channel prefers workers that have no other channel of the same collection and replica. After a failure the
-//! next best worker is tried, and after several failures the best one again.
+//! All placement rules and the `explain` diagnostics use this module, so they agree. The best worker is the
+//! least utilized one. A channel prefers workers that have no other channel of the same collection and
+//! replica. After a failure the next best worker is tried, and after several failures the best one again.
 
 use std::rc::Rc;
 
@@ -18,12 +18,13 @@ const TRIED_MAX: usize = 4;
 pub(crate) enum Obstacle {
     Draining,
     NoFreeSlot,
-    /// It has assignments of another replica.
+    /// The worker already serves this other query replica of the collection.
     Serves(QueryReplicaId),
-    /// It belongs to another replica.
+    /// The worker is set aside for this other query replica of the collection.
     ReservedFor(QueryReplicaId),
+    /// The worker is not in the replica's resource group.
     OtherGroup,
-    /// This run has not yet divided the workers among the collection's replicas.
+    /// This planner run has not yet divided the workers among the collection's replicas.
     Deferred,
 }
 
@@ -45,6 +46,7 @@ impl Context<'_> {
         best.or_else(|| self.pool.in_order(kind).filter(is_eligible).take(tries).last())
     }
 
+    /// How the workers are divided among the query replicas of the assignment's collection.
     pub(crate) fn split_for(&mut self, work: Work) -> Rc<ReplicaSplit> {
         match work {
             Work::QueryChannel { collection, .. } | Work::QuerySegment { collection, .. } => {
@@ -69,6 +71,7 @@ impl Context<'_> {
         };
         let is_other_replica = |id: &QueryReplicaId| *id != replica;
         match split {
+            // `Single`: the collection has one replica, which may be confined to a resource group.
             ReplicaSplit::Single(Some(group)) if !self.is_in_group(index, group) => {
                 Some(Obstacle::OtherGroup)
             }

@@ -132,6 +132,7 @@ pub(crate) fn responses(response: Response<Incoming>) -> Messages {
     }
 }
 
+/// Splits a body into messages. `from_client` is a client's memory reservation; `None` for a replica's body.
 fn messages(body: Incoming, from_client: Option<Reservation>) -> Messages {
     let state = (body, BytesMut::new(), from_client);
     let messages = stream::try_unfold(state, |(mut body, mut buffer, mut from_client)| async move {

@@ -1,4 +1,5 @@
-//! Starts and stops the proxy, and serves its connections.
+//! Starts and stops the etcd API proxy, and serves its connections. The proxy can run a child process, the
+//! *program*, as its client. *Fencing* kills the program before any of its leases can expire.
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -62,8 +63,8 @@ pub struct Settings {
     pub tls: Option<ClientFiles>,
     /// Whether the proxy serves a child program, for which [`Proxy::revoke_program_leases`] will be called.
     pub has_program: bool,
-    /// If set, the program's leases get this TTL (whole seconds), and it must be killed at
-    /// [`Proxy::deadlines`].
+    /// If set, enables fencing: the program's leases get this TTL (whole seconds), and the caller must kill
+    /// the program at the time that [`Proxy::deadlines`] publishes.
     pub fence_ttl: Option<Duration>,
 }
 
@@ -79,7 +80,7 @@ pub enum Error {
 }
 
 /// A running proxy. It needs a current-thread runtime, so that when a client disconnects, the tasks of its
-/// connections to replicas learn of it before they send anything more.
+/// connections to replicas learn of the disconnect before they send anything more.
 pub struct Proxy {
     shared: Arc<Shared>,
     /// Aborted when the proxy is dropped.
@@ -240,7 +241,7 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
     });
     let (service, stopping) = (Requests(client), &shared.stopping);
     shared.metrics.connections.inc();
-    let is_silent = match protocol {
+    let ping_timed_out = match protocol {
         Protocol::Http1 => {
             let mut connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), service));
             let _ = run(connection.as_mut(), stopping, |connection| {
@@ -250,7 +251,8 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
             false
         }
         Protocol::Http2 => {
-            // The effective ping timeout is at least 400 ms longer, because `Monitored` adds a margin.
+            // The effective ping timeout is at least 400 ms longer, because `Monitored`, the stream wrapper
+            // that enforces the timeout instead of hyper, adds a margin.
             let (ping_every, lease_holder_timeout) = match &shared.fence {
                 Some(fence) => (fence.ttl / 10, fence.ttl / 2),
                 None => (PING_EVERY, PING_EVERY),
@@ -286,14 +288,15 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
     };
     shared.metrics.connections.dec();
     if let Some(fence) = &shared.fence
-        && is_silent
+        && ping_timed_out
         && uses_leases.load(Ordering::Relaxed)
     {
         fence.stop_program("it does not respond to pings");
     }
-    // During shutdown the client is still alive, so do not signal its death to the replicas.
+    // End this client's connections to the replicas, so that they learn of its death. Skip that during
+    // shutdown, when the client is still alive.
     if !stopping.is_cancelled() {
-        lifetime.end(is_silent);
+        lifetime.end(ping_timed_out);
     }
 }
 

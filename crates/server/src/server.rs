@@ -74,7 +74,7 @@ pub struct Lifecycle {
     pub stopping: CancellationToken,
     /// Cancelled after the drain, to abort all tasks that are still running.
     pub abort: CancellationToken,
-    /// Tracks all tasks but those of client connections. [`Server::close`] joins them.
+    /// Tracks all tasks except those of client connections. [`Server::close`] joins them.
     pub tasks: TaskTracker,
 }
 
@@ -241,7 +241,7 @@ impl Connections {
         let Some((protocol, stream)) = detected else {
             return;
         };
-        let open = TaskTracker::new();
+        let open = TaskTracker::new(); // Counts this connection's open streams.
         let service = ConnectionService {
             routes: self.routes.clone(),
             http_routes: self.http_routes.clone(),
@@ -273,6 +273,7 @@ impl Connections {
             return;
         };
         let is_shutting_down = was_shut_down || self.draining.is_cancelled();
+        // Publish why the connection ended, so that services can tell a client's crash from a shutdown.
         served.ended(classify(recorder.end(), (&ended).into(), is_shutting_down));
         if let Err(error) = ended {
             tracing::debug!(%error, "a client connection broke");
@@ -287,10 +288,10 @@ impl Connections {
         served: &ServedConnection,
         shut_down: impl FnOnce(Pin<&mut C>),
     ) -> Option<(C::Output, bool)> {
-        let (client, old_enough) = (served.connection(), sleep(GOAWAY_AGE_MIN));
+        let (client, min_age_reached) = (served.connection(), sleep(GOAWAY_AGE_MIN));
         let goaway = async {
             client.go_away_requested().await;
-            old_enough.await;
+            min_age_reached.await;
         };
         tokio::select! {
             ended = &mut connection => return Some((ended, false)),

@@ -152,7 +152,7 @@ impl DataNodes {
                 ..Default::default()
             });
         }
-        // The session list is newer than every recorded overlap, so it includes each overlap's later holder.
+        // The session list is newer than every recorded overlap, so a session that it lacks has ended.
         let status = |_: &u32, holder| {
             if live_sessions.contains(&holder) {
                 HolderStatus::Holds

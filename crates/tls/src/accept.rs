@@ -121,7 +121,6 @@ enum Accepted {
 }
 
 impl Accepted {
-    /// Completes the handshake if necessary, and returns the TLS stream.
     fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Stream>>>> {
         if let Self::Handshaking(pending) = self {
             match ready!(pending.as_mut().poll(cx)) {

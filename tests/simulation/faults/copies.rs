@@ -65,7 +65,7 @@ impl FaultInjector {
 
     fn start_copies(&mut self, sim: &mut turmoil::Sim<'_>, disks: Vec<MemoryDisk>) {
         // A clone is a copy that is configured with the original's addresses. Only running peers can detect
-        // it, so clones are used only in runs that never stop a replica.
+        // it, so clones are used only in runs whose faults never stop a replica.
         let is_clone = self.targets.breaks_only_liveness;
         let originals: Vec<_> = self.targets.hosts.iter().map(|target| target.name).collect();
         let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };

@@ -53,6 +53,7 @@ impl Consumers {
 
 pub(super) struct ChannelConsumer {
     pub(super) client: Client,
+    /// Collects the simulation's log and checks its invariants.
     pub(super) oracle: Oracle,
     pub(super) fence: Fence,
     /// A fence is a session's id and epoch, sent as a fencing token. This one is from the previous session.
@@ -114,7 +115,8 @@ impl ChannelConsumer {
         Ok(())
     }
 
-    /// Reports a row under an ended or wrong epoch. The tracker marks it as `forged`: it must never count.
+    /// Reports a row under an ended or wrong epoch. The row tracker marks it as `forged`, which means that
+    /// the cluster must never count the row.
     async fn report_with_stale_epoch(&self, segment: &v1::Segment) -> Result<(), Error> {
         let mut fence = self.fence;
         fence.epoch.0 -= 1;

@@ -36,7 +36,8 @@ impl CacheState {
                     self.rebuilding.as_mut().unwrap_or(&mut self.lookup).apply(events);
                 }
                 WatchItem::Reset => self.rebuilding = Some(CatalogLookup::default()),
-                // `revision` implies `Synced`. This watch restarts on compaction, so it gets no `Compacted`.
+                // `Synced` adds nothing to the `revision` argument. `Compacted` never arrives, because this
+                // watch restarts after a compaction.
                 WatchItem::Synced { .. } | WatchItem::Compacted { .. } => {}
             }
         }
@@ -49,7 +50,6 @@ impl CacheState {
         }
     }
 
-    /// Records that `lookup` includes every change made before `at`.
     pub(super) fn mark_complete(&mut self, at: Option<Instant>) {
         self.complete_at = self.complete_at.max(at);
     }

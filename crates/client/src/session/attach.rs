@@ -14,9 +14,10 @@ use crate::error::Error;
 use crate::status_text::describe_status;
 use crate::topology::{Leader, Route, Topology};
 
-/// If the leader does not respond within this time, the attempt is retried, perhaps at another replica. It
-/// exceeds the leader's own timeout, because a busy leader treats a disconnect as the worker's death and ends
-/// the session. A dead connection or a leader change is detected much sooner.
+/// If the leader does not respond within this time, the attempt is retried, perhaps at another replica. It is
+/// longer than the leader's timeout for opening a session: if the client gave up first, the leader would take
+/// the disconnect for the worker's death and end the session. A dead connection or a leader change is
+/// detected much sooner.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
 pub(super) const REQUEST_QUEUE_MAX: usize = 8;
@@ -38,7 +39,6 @@ pub(super) enum Attempt {
     Fenced,
     /// The cluster rejected the request.
     Rejected(Error),
-    /// The client was closed.
     Closed,
 }
 
@@ -46,7 +46,7 @@ pub(super) enum Attempt {
 pub(super) enum CloseReason {
     Closed, // The client asked to close the session.
     Fenced, // The cluster has ended the session.
-    /// The leader changed; the hint names the new one, if it is known.
+    /// The leader changed; holds the new leader, if it is known.
     Moved(Option<Leader>),
 }
 
@@ -64,7 +64,7 @@ pub(super) fn request(kind: attach_request::Kind) -> v1::AttachRequest {
     v1::AttachRequest { kind: Some(kind) }
 }
 
-/// Attaches at `route` after `delay`, unless the leader changes or is re-elected meanwhile.
+/// Opens the session stream to `route` after `delay`, unless the leader changes or is re-elected meanwhile.
 pub(super) async fn attach(
     topology: &Topology,
     router: &mut Router,
@@ -78,7 +78,7 @@ pub(super) async fn attach(
         AttemptResult::Superseded => return superseded(),
         AttemptResult::Closed => return Attempt::Closed,
     }
-    let resumes = open.session_id != 0;
+    let is_resuming = open.session_id != 0;
     let (requests, outgoing) = mpsc::channel(REQUEST_QUEUE_MAX);
     // This cannot fail, because the queue is new and empty.
     let _ = requests.try_send(request(attach_request::Kind::Open(open)));
@@ -97,7 +97,7 @@ pub(super) async fn attach(
     let (sent, responses, first) = match router.run_attempt(&route, Box::pin(opening)).await {
         AttemptResult::Completed(Ok(Ok(opened))) => opened,
         AttemptResult::Completed(Ok(Err(status))) => {
-            return handle_failure(topology, router, &route, &status, resumes).await;
+            return handle_failure(topology, router, &route, &status, is_resuming).await;
         }
         AttemptResult::Completed(Err(_)) => {
             router.failed(&route);
@@ -118,7 +118,7 @@ pub(super) async fn attach(
             sent,
         })),
         Some(attach_response::Kind::Closed(closed)) => match close_reason(&closed) {
-            CloseReason::Fenced if resumes => Attempt::Fenced,
+            CloseReason::Fenced if is_resuming => Attempt::Fenced,
             CloseReason::Moved(hint) => {
                 router.redirected(&route, hint, topology);
                 Attempt::Retry(format!("{} is no longer the leader", route.address))
@@ -146,7 +146,7 @@ async fn handle_failure(
     router: &mut Router,
     route: &Route,
     status: &Status,
-    resumes: bool,
+    is_resuming: bool,
 ) -> Attempt {
     match Failure::of(status) {
         Failure::Redirected(hint) => router.redirected(route, hint, topology),
@@ -154,7 +154,7 @@ async fn handle_failure(
         Failure::Final(Error::Refused {
             reason: v1::Reason::SessionFenced | v1::Reason::SessionNotFound,
             ..
-        }) if resumes => return Attempt::Fenced,
+        }) if is_resuming => return Attempt::Fenced,
         Failure::Final(error) => return Attempt::Rejected(error),
         Failure::Protocol(error) if route.is_leader => return Attempt::Rejected(error),
         Failure::Protocol(_) | Failure::Lost | Failure::ClientUnknown | Failure::ResultEvicted => {

@@ -21,7 +21,6 @@ const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_AFTER_STREAM_END: Duration = Duration::from_millis(50);
 
 impl Topology {
-    /// Waits for a response, and starts a probe if it is late.
     pub(crate) async fn await_or_probe<T>(&self, response: impl Future<Output = T>) -> T {
         tokio::pin!(response);
         match timeout(LATE_AFTER, &mut response).await {

@@ -67,9 +67,9 @@ pub(crate) struct WatchDriver {
     /// Items that were received but not yet delivered.
     pub(crate) ready: VecDeque<WatchItem>,
     complete_at: Option<Instant>,
-    /// The revision that a caller waits for.
+    /// The revision that a caller waits for; 0 if there is none.
     wanted_revision: u64,
-    got_message: bool,
+    has_received: bool,
 }
 
 impl WatchDriver {
@@ -81,7 +81,7 @@ impl WatchDriver {
             ready: VecDeque::new(),
             complete_at: None,
             wanted_revision: 0,
-            got_message: false,
+            has_received: false,
         }
     }
 
@@ -110,13 +110,13 @@ impl WatchDriver {
 
     /// Whether the stream can be replaced safely: it has delivered a message and is past the initial state.
     pub(crate) fn can_reopen(&self) -> bool {
-        self.source.is_some() && self.got_message && self.revision().is_some()
+        self.source.is_some() && self.has_received && self.revision().is_some()
     }
 
     /// Makes the next `advance` open a new stream, on which the replica reports as soon as it reaches
     /// `wanted_revision`.
     pub(crate) fn reopen(&mut self, wanted_revision: u64) {
-        (self.source, self.wanted_revision, self.got_message) = (None, wanted_revision, false);
+        (self.source, self.wanted_revision, self.has_received) = (None, wanted_revision, false);
     }
 
     /// All changes up to this revision were received. `None` before the first message, and while the state is
@@ -143,7 +143,7 @@ impl WatchDriver {
         {
             AttemptResult::Completed(Ok(stream)) => {
                 self.source = Some((route, stream.into_inner()));
-                self.got_message = false;
+                self.has_received = false;
                 Ok(())
             }
             AttemptResult::Completed(Err(status)) => self.handle_failure(&route, &status),
@@ -184,10 +184,11 @@ impl WatchDriver {
     }
 
     fn apply(&mut self, message: v1::WatchResponse) -> Step {
-        self.got_message = true;
+        self.has_received = true;
         let (revision, contact) = (message.revision, message.leader_contact_ms);
         let step = self.cursor.apply(message);
-        // A replica that is behind the watch cannot show that the watch is up to date.
+        // The watch is up to date as of the replica's last contact with the leader, `contact_ms` ago. That
+        // holds only if the replica is at the watch's revision.
         if let Some(contact_ms) = contact.filter(|_| self.revision() == Some(revision)) {
             let at = Instant::now().checked_sub(Duration::from_millis(contact_ms));
             self.complete_at = self.complete_at.max(at);

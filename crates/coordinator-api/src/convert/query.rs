@@ -160,7 +160,7 @@ reads! {
 
     ListLoadedSegmentsRequest -> ListLoadedSegmentsResponse {
         check names!(self.database, self.collection);
-        check selects_a_replica(self.replica_id);
+        check require_replica_id(self.replica_id);
         check page::check(self.page.as_ref());
         let (collection, load) = find_load(image, &self.database, &self.collection)?;
         let id = QueryReplicaId(self.replica_id);
@@ -213,7 +213,7 @@ fn resource_groups(groups: Vec<String>) -> Result<Vec<String>, Malformed> {
     texts("resource_groups", &groups, QUERY_REPLICAS_MAX, NAME_BYTES_MAX).map(|()| groups)
 }
 
-fn selects_a_replica(replica_id: u64) -> Result<(), Malformed> {
+fn require_replica_id(replica_id: u64) -> Result<(), Malformed> {
     if replica_id == 0 {
         return Err(Malformed::new("replica_id", "is 0; GetReplicas returns the ids"));
     }
@@ -310,6 +310,7 @@ fn shard_leaders(image: &Image, collection: Collection, load: &Load) -> Vec<v1::
 
 fn node(session: Session) -> v1::QueryNode {
     v1::QueryNode {
+        // `work_as` is the session's worker id.
         worker_id: session.work_as.map_or(0, |worker_id| worker_id.0),
         name: session.worker.name,
         address: session.worker.address,

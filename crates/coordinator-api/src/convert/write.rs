@@ -74,8 +74,8 @@ impl Write for v1::RegisterRequest {
 }
 
 /// Implements [`Write`] for requests that have a request id, which is validated first. Each entry gives the
-/// command, then the expected reply and the response's fields. A table begins with `self;`, which brings the
-/// request into scope.
+/// command, then the expected reply and the response's fields. An invocation begins with `self;`, which
+/// brings the request into scope.
 macro_rules! writes {
     ($self:ident; $($request:ident -> $response:ident as $command:expr, $reply:pat => $fields:tt;)+) => {$(
         impl $crate::convert::write::Write for v1::$request {

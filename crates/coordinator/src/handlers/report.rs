@@ -1,4 +1,4 @@
-//! Applies the reports of workers on their assignments.
+//! Applies the reports of workers on their assignments (channels, segments and index builds).
 //!
 //! A report counts only if its session and epoch are live, and the worker still has the assignment. A stale
 //! report changes nothing, and is listed in the reply. Reports are idempotent.
@@ -57,6 +57,7 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
             if work.kind().is_task() {
                 return Some(());
             }
+            // If the item was moving to this worker, the worker now becomes its holder.
             after.held(work.kind().is_exclusive(), worker);
         }
         WorkStatus::Released => after.left(worker, txn.log_time),
@@ -79,6 +80,7 @@ fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &Work
     }
     work::update::put(txn, work, Some(&before), after);
     if matches!(report.status, WorkStatus::Held { .. }) {
+        // A loaded compaction output may now replace its input segments in searches.
         handoff::on_loaded(txn, work);
     }
     Some(())

@@ -1,5 +1,5 @@
-//! Keeps all data searchable without interruption while segments are flushed, compacted and dropped.
-//! A compaction's outputs wait until all of them are loaded, and are then swapped for its inputs. A work
+//! Keeps all data searchable without interruption while segments are flushed, compacted and dropped. A
+//! compaction's outputs are not searched until all of them are loaded, and then replace its inputs. A work
 //! item asks a query node to serve a segment; retiring the item makes the node release the segment.
 
 use quorate_state::{Rows, Table, TableTag, feature};
@@ -188,8 +188,8 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
     let mut handoff = Handoff::default();
     let mut all_inputs_served = true;
     for input in inputs.iter().map(|input| input.id) {
-        let known = get(txn, collection, replica, input);
-        if known.is_some_and(|known| known.awaits_swap())
+        let existing = get(txn, collection, replica, input);
+        if existing.is_some_and(|existing| existing.awaits_swap())
             && let Some(older) = remove_handoff(txn, collection, replica, input)
         {
             handoff.together.extend(older.together);
@@ -250,7 +250,8 @@ pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment
     }
 }
 
-/// Whether a segment's rows are served elsewhere until the replica has loaded it.
+/// Whether a segment's rows are served elsewhere until the replica has loaded it. `live.server` returns the
+/// worker that has confirmed, in its current session, that it serves a work item.
 pub(crate) fn is_covered(
     rows: &impl Rows,
     live: &mut LiveEpochs,

@@ -124,7 +124,7 @@ pub(crate) fn flushed<R: Rows>(
     })
 }
 
-/// The workers that lead a shard of a replica or are about to.
+/// The shard's leader in a replica (`holder`), and the worker that the shard is moving to (`next`).
 pub(crate) fn leaders(rows: &impl Rows, shard: Work) -> Vec<WorkerId> {
     let work_state = work::work_state(rows, shard).filter(|work_state| !work_state.retired);
     let workers = work_state.map(|work_state| [work_state.holder, work_state.next]);

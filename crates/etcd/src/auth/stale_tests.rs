@@ -1,5 +1,7 @@
 //! Tests of requests to a replica whose local state is older than the cluster's. `enable_auth` creates root,
-//! and a user `one` that may read the key `a` through the role `r`.
+//! and a user `one` that may read the key `a` through the role `r`. `Guard` checks a request's credentials.
+//! It trusts the local state for `BARRIER_VALID_FOR` after a ReadIndex round. `start_lagging` hides later
+//! writes from the replica; its argument says whether the replica knows that it is behind.
 
 use std::time::Duration;
 

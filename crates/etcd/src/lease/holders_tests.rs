@@ -49,7 +49,7 @@ impl Fixture {
         }
     }
 
-    /// Opens a stream that renews these leases and stays open, until the task is aborted.
+    /// Opens a stream that renews these leases, and stays open until the task is aborted.
     fn keep_alive_on(&self, served: &ServedConnection, leases: &[i64]) -> JoinHandle<()> {
         let requests: Vec<_> = leases
             .iter()
@@ -179,6 +179,7 @@ async fn a_stream_that_the_server_ends_unbinds_its_leases() {
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_broken_connections_is_not_reported() {
     let leases: Vec<i64> = (1..=5).collect();
+    // Many simultaneous disconnects suggest a network fault rather than client crashes.
     for (broken_count, want) in [(3, 3), (4, 0)] {
         let fixture = Fixture::with_leases(&leases);
         let served: Vec<_> = leases.iter().map(|_| ServedConnection::new(None)).collect();

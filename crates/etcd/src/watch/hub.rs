@@ -27,7 +27,7 @@ const CHANGES_PER_LOOKUP: usize = 256;
 /// The hub yields after this many deliveries, so that the first streams can send while it serves the rest.
 const DELIVERIES_PER_YIELD: usize = 64;
 /// The maximum number of change sets that are read from one image.
-const SETS_PER_IMAGE: usize = 256;
+const CHANGE_SETS_PER_IMAGE: usize = 256;
 
 /// The limits on all watch streams of a replica together.
 #[derive(Debug, Clone, Copy)]
@@ -173,7 +173,7 @@ impl Hub {
             self.distributed.send_replace(image.kv_revision());
             return image.kv_revision().next();
         };
-        for set in history.take(SETS_PER_IMAGE) {
+        for set in history.take(CHANGE_SETS_PER_IMAGE) {
             self.distribute_set(&set).await;
             self.distributed.send_replace(set.revision);
             next = set.revision.next();

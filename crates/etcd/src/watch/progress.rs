@@ -45,7 +45,6 @@ impl Progress {
         }
     }
 
-    /// The revision that the pending notifications wait for.
     pub(super) fn target(&self) -> Option<Revision> {
         self.target
     }
@@ -64,7 +63,7 @@ impl Progress {
         if self.is_requested && !watches.has_unsynced() {
             self.is_requested = false;
             let mut starts = watches.live().map(|(_, watch)| watch.start).peekable();
-            // A watch that starts in the future has no progress, so the stream as a whole has none.
+            // Notify the whole stream only if no watch starts at a future revision.
             if starts.peek().is_some() && starts.all(|start| start <= revision) {
                 ids.push(ALL);
             }
@@ -84,10 +83,10 @@ mod tests {
     /// Each tuple is the id, the start revision, whether the watch is unsynced, and `progress_notify`.
     fn watches(list: &[(WatchId, u64, bool, bool)]) -> Watches {
         let mut watches = Watches::default();
-        for (id, start, is_behind, notify) in list {
+        for (id, start, is_unsynced, notify) in list {
             let mut watch = watch("a", "", *start);
             watch.progress_notify = *notify;
-            watches.add(*id, watch, *is_behind);
+            watches.add(*id, watch, *is_unsynced);
         }
         watches
     }

@@ -115,7 +115,6 @@ impl View {
         }
     }
 
-    /// Returns `None` if a row cannot be decoded.
     fn read(rows: &SharedRows) -> Option<Self> {
         let mut view = Self::new();
         for (key, row) in rows {

@@ -1,7 +1,7 @@
 //! The index of the readable versions of etcd keys, and their memory size.
 //!
 //! The index also holds compacted versions until they are [freed](super::compaction). The byte count excludes
-//! those, so it is the same at every replica and after a restart.
+//! compacted versions, so it is the same at every replica and after a restart.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -58,7 +58,6 @@ impl Versions {
         &self.by_key
     }
 
-    /// The approximate memory size of the versions, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }

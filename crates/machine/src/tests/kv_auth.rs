@@ -221,7 +221,7 @@ fn auth_enabled_node() -> TestMachine {
 }
 
 #[test]
-fn commands_need_permission_while_auth_is_auth_enabled_node() {
+fn commands_need_permission_while_auth_is_enabled() {
     let denied = |rule: KvAuthRule| Err(rule.into());
     let mut node = auth_enabled_node();
     assert_eq!(node.apply(&put("k")), denied(KvAuthRule::UserEmpty));
@@ -288,7 +288,7 @@ fn internal_commands_need_no_permission() {
 }
 
 #[test]
-fn root_is_protected_while_auth_is_auth_enabled_node() {
+fn root_is_protected_while_auth_is_enabled() {
     let mut node = auth_enabled_node();
     let root = |change| as_user("root", 7, Command::from(change));
     for change in [

@@ -1,11 +1,11 @@
 //! The applied state: the state machine, images (read-only views) of it, and notifications of changes.
 //!
-//! An image never changes, and includes every write that was acknowledged here before it was requested.
-//! Waiters are notified of a revision or an index only after readers can see it.
+//! An image never changes, and includes every write that was acknowledged here before the image was
+//! requested. Waiters are notified of a revision or an index only after readers can see it.
 //!
 //! An image is taken at the first read and cached until more entries are applied. While one exists, a write
 //! must copy what it changes, so no image is kept unless a reader asks. A reader that finds no cached image
-//! waits for the entry that is being applied; other readers take no lock.
+//! waits for the machine's lock; other readers take no lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -159,6 +159,7 @@ impl AppliedState {
     /// threads on the machine.
     pub(crate) fn change_blocking<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
         blocking(|| {
+            // Cache an image for readers to use during the change.
             drop(self.image());
             let mut machine = self.machine();
             let was_freeing = machine.has_compacted();
@@ -174,7 +175,7 @@ impl AppliedState {
     }
 
     /// Makes applied entries visible to readers. [`Self::announce`] notifies watchers later, after the
-    /// responses.
+    /// writes' responses have been sent.
     pub(crate) fn publish(&self) {
         let machine = self.machine();
         // Clear the cache first, so that a reader that sees the new index cannot get the old image.
@@ -298,7 +299,6 @@ impl AppliedState {
         self.settled.subscribe()
     }
 
-    /// Records that the members have agreed on a feature level.
     pub(crate) fn settle(&self) {
         self.settled
             .send_if_modified(|settled| !std::mem::replace(settled, true));
@@ -397,11 +397,11 @@ mod tests {
             let applied_state = applied_state.clone();
             async move { applied_state.reached(Index(index)).await }.boxed()
         };
-        let (mut zero, mut one, mut one_more, mut two) = (waits(0), waits(1), waits(1), waits(2));
-        for waiter in [&mut zero, &mut one, &mut one_more, &mut two] {
+        let (mut zero, mut one, mut cancelled, mut two) = (waits(0), waits(1), waits(1), waits(2));
+        for waiter in [&mut zero, &mut one, &mut cancelled, &mut two] {
             assert!(waiter.now_or_never().is_none(), "nothing is applied yet");
         }
-        drop(one_more);
+        drop(cancelled);
         assert_eq!(
             applied_state.index_waiters().waiters.len(),
             3,

@@ -10,7 +10,8 @@ use super::history::Sample;
 use super::{roles, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
-/// `image` is a view of this replica's state, or `None` before the replica has joined and after a fault.
+/// `image` is a view of this replica's state, or `None` before the replica has joined and after a fatal
+/// error.
 pub(super) fn build(
     collected: &ClusterReports,
     image: Option<Image>,
@@ -66,6 +67,7 @@ fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Va
         Some(Err(NoReport::Busy)) => "busy",
         Some(Err(NoReport::Unreachable(_))) | None => "unreachable",
     };
+    // A peer is `linked` while the member has a liveness (crash detection) connection to it.
     let link = |peer: &v1::PeerStatus| {
         let round_trip_us = Some(peer.round_trip_us).filter(|us| peer.linked && *us > 0);
         json!({ "node_id": peer.node_id, "linked": peer.linked, "round_trip_us": round_trip_us })
@@ -97,8 +99,8 @@ fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Va
 
 /// The number of committed entries that the member has not received or not applied.
 fn lag(collected: &ClusterReports, replica: &MemberStatus) -> Option<u64> {
-    let own = collected.report(replica).map(|report| &report.status);
-    let unapplied = own.map_or(0, |own| own.committed_index.saturating_sub(own.applied_index));
+    let member_status = collected.report(replica).map(|report| &report.status);
+    let unapplied = member_status.map_or(0, |own| own.committed_index.saturating_sub(own.applied_index));
     // Prefer the leader's view, because it reads both indexes at the same instant. The skew between two
     // separate reports exceeds the lag of a healthy follower.
     let leader_lag = collected.cluster.claimed_leader().and_then(|leader| {
@@ -115,7 +117,7 @@ fn lag(collected: &ClusterReports, replica: &MemberStatus) -> Option<u64> {
     let reported_lag = || {
         let reports = collected.reports.values().flatten();
         let committed = reports.map(|report| report.status.committed_index).max()?;
-        Some(committed.saturating_sub(own?.applied_index))
+        Some(committed.saturating_sub(member_status?.applied_index))
     };
     leader_lag.or_else(reported_lag).map(|lag| lag.max(unapplied))
 }

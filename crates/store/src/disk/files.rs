@@ -1,7 +1,8 @@
 //! The files thread, which handles snapshots and metadata so that a large snapshot never delays the log.
 //!
-//! A job is a closure that takes ownership of its file and returns it, so a file is never shared. The queue
-//! is bounded: a caller waits for capacity, and each handle has at most one job in it.
+//! A job is a closure that runs on this thread. A snapshot reader or writer moves its open file into its job
+//! and gets it back in the result, so a file is never shared. The job queue is bounded: `run` waits for
+//! capacity.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -69,6 +70,7 @@ type Job = Box<dyn FnOnce(&mut FilesState) + Send>;
 pub(super) struct Files {
     /// `None` tells the thread to exit after the jobs sent before it.
     sender: mpsc::Sender<Option<Job>>,
+    /// The log's write queue, which also records whether the store has failed or been closed.
     log_queue: Arc<LogQueue>,
 }
 
@@ -98,8 +100,8 @@ impl Files {
     }
 
     /// Stops the store because of an I/O error.
-    pub(super) fn fail(&self, doing: &str, path: &Path, error: std::io::Error) -> StoreError {
-        self.log_queue.fail(StoreFault::disk(doing, path, error))
+    pub(super) fn fail(&self, operation: &str, path: &Path, error: std::io::Error) -> StoreError {
+        self.log_queue.fail(StoreFault::disk(operation, path, error))
     }
 
     /// Stops the store because it read damaged data.
@@ -118,12 +120,12 @@ impl Files {
     }
 
     pub(super) fn end_blocking(&self) {
-        let mut last = None;
+        let mut exit_message = None;
         loop {
-            match self.sender.try_send(last) {
+            match self.sender.try_send(exit_message) {
                 Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => return,
                 Err(mpsc::error::TrySendError::Full(unsent)) => {
-                    last = unsent;
+                    exit_message = unsent;
                     std::thread::yield_now();
                 }
             }
@@ -134,7 +136,7 @@ impl Files {
 /// The files thread's main loop. It runs at a low priority, because a large snapshot takes seconds.
 pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, log_queue: &LogQueue) {
     if let Err(error) = quorate_host::lower_thread_priority() {
-        tracing::debug!(%error, "could not lower the priority of the snapshot thread");
+        tracing::debug!(%error, "could not lower the priority of the files thread");
     }
     while let Some(Some(job)) = jobs.blocking_recv() {
         if catch_unwind(AssertUnwindSafe(|| job(&mut files_state))).is_err() {

@@ -43,7 +43,6 @@ messages! {
     }
 }
 
-/// A segment's binlogs, with the path of each file.
 fn binlogs(segment: &Segment) -> Vec<v1::Binlog> {
     let ids = [segment.collection.0, segment.partition.0, segment.id.0];
     let binlog = |log: &Binlog| {

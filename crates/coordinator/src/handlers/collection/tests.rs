@@ -1,4 +1,5 @@
-//! Tests of creating, altering, renaming and dropping collections.
+//! Tests of creating, altering, renaming and dropping collections. `check` runs cases of (label, setup
+//! commands, command under test, expected reply or error). `keyed_schema` has a partition key.
 
 use quorate_state::PageRequest;
 
@@ -66,7 +67,7 @@ fn repeated_create_succeeds_only_with_the_same_definition() {
             exists,
         ),
         (
-            "another consistency",
+            "another consistency level",
             books(),
             books_with(|c| c.consistency_level = ConsistencyLevel::Strong),
             exists,
@@ -96,7 +97,7 @@ fn sizes_are_checked() {
             "the parameter shards must be from 1 to 16",
         ),
         (
-            "partitions without a key",
+            "a partition count without a partition key",
             vec![],
             create_with("c", |c| c.partitions = 1),
             "the parameter partitions needs a schema with a partition key",
@@ -149,7 +150,7 @@ fn a_partition_key_creates_16_partitions_by_default() {
     let image = state.image();
     let partitions = image
         .list_partitions("", "k", &PageRequest::default())
-        .expect("the object exists");
+        .expect("the collection exists");
     let names: Vec<_> = partitions
         .items
         .iter()
@@ -223,7 +224,7 @@ fn a_collection_that_is_created_again_has_a_new_id_and_no_leftovers() {
         assert!(state.apply(&command).is_ok());
     }
     let image = state.image();
-    let books = image.describe_collection("", "books").expect("the object exists");
+    let books = image.describe_collection("", "books").expect("books exists");
     assert!(books.id > CollectionId(2));
     assert_eq!(
         (books.partitions, image.has_partition("", "books", "p")),

@@ -5,7 +5,8 @@
 //! until this replica's report expires.
 //!
 //! The reporter with the highest `(last position, node)` becomes the candidate. That is openraft's order of
-//! candidates, so it can win. The others stagger their own attempts by their rank.
+//! candidates, so it can win. Each other reporter delays its own campaign according to its rank in that
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -86,7 +87,7 @@ impl FailureReports {
         self.waiting_since = None;
     }
 
-    /// Decides whether to replace the leader of `leader_term`, which this replica's vote must be for.
+    /// Decides whether to replace the leader of `leader_term`. This replica's vote must be for that leader.
     pub(crate) fn decide(
         &mut self,
         now: Duration,
@@ -180,7 +181,7 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn the_tests_catch_an_injected_bug_that_skips_the_majority_check() {
+        fn skipping_the_majority_check_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
             let result =
                 std::panic::catch_unwind(|| with(Bug::NoWitnesses, a_majority_picks_the_longest_log));

@@ -1,4 +1,5 @@
-//! The wire format of a liveness link: a hello of 64 bytes in each direction, then echoes of 9 bytes.
+//! The wire format of a liveness link, the connection by which a replica detects a peer's crash: a hello of
+//! 64 bytes in each direction, then probes and echoes of 9 bytes.
 //!
 //! At most 64 bytes are read from an unidentified connection. An invalid hello gives an error that names the
 //! problem.
@@ -29,7 +30,6 @@ pub(crate) enum HelloError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// A liveness probe with a number.
     Probe(u64),
     /// The response to a probe, with the same number.
     Echo(u64),

@@ -10,8 +10,8 @@ use super::plan::View;
 use crate::base::config::MemberConfig;
 
 /// Returns the membership record `stored`, updated from the replica's configuration. The client address is
-/// updated only with `etcd_membership`, as in etcd. The liveness address changes only when the configuration
-/// starts or stops sharing the peer port.
+/// updated only if `etcd_membership` (etcd-style member management) is on. The liveness address changes only
+/// when the configuration starts or stops sharing the peer port.
 pub(crate) fn desired(stored: &Member, configured: &MemberConfig, etcd_membership: bool) -> Member {
     let mut desired = stored.clone();
     desired.name.clone_from(&configured.name);
@@ -29,10 +29,11 @@ pub(crate) fn desired(stored: &Member, configured: &MemberConfig, etcd_membershi
     desired
 }
 
+/// Validates the record `desired`, and returns whether it differs from the one in the membership `view`.
 pub(crate) fn needs_write(view: &View, desired: &Member) -> Result<bool, MemberError> {
     let stored = view.members.get(&desired.node);
     let stored = stored.ok_or(MemberError::NotMember(desired.node))?;
-    // The request was built from an older membership.
+    // A different peer address or incarnation (data directory id) means that the request is outdated.
     if stored.peer_address != desired.peer_address || stored.incarnation != desired.incarnation {
         return Err(MemberError::Busy);
     }

@@ -1,4 +1,5 @@
-//! Tests of address changes.
+//! Tests of changing a member's peer address. `moved` computes the member's new addresses. `step` decides,
+//! from the nodes that respond, whether to write the new membership or first transfer leadership.
 
 use quorate_types::{Incarnation, MemberName};
 
@@ -47,7 +48,7 @@ fn new_addresses_are_derived_and_checked() {
         ("another host", 2, "new:2380", "new:2380 new:2382 new:2379"),
         ("another port", 2, "r2:1", "r2:1 r2:2382 r2:2379"),
         ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
-        ("other client host", 4, "new:1", "new:1 new:2382 front:2379"),
+        ("separate client host", 4, "new:1", "new:1 new:2382 front:2379"),
         ("not a member", 9, "new:2380", "no member has the node id 9"),
         (
             "r3's address",

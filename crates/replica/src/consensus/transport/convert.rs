@@ -1,4 +1,5 @@
-//! Converts between the peer protocol and openraft's types. A message that lacks a field is rejected with the
+//! Converts between the peer protocol's messages (`wire`) and openraft's types. Each `to_*` function builds a
+//! wire message, and each `from_*` function parses one. A message that lacks a field is rejected with the
 //! field's name.
 
 use openraft::alias::{EntryPayloadOf, LogIdOf};
@@ -32,11 +33,11 @@ pub(crate) fn from_position(position: wire::Position) -> Position {
     }
 }
 
-pub(crate) fn to_log_id(log_id: Option<&LogId>) -> Option<wire::Position> {
+pub(crate) fn to_wire_log_id(log_id: Option<&LogId>) -> Option<wire::Position> {
     log_id.map(|log_id| to_position(types::position(log_id)))
 }
 
-pub(crate) fn from_log_id(position: Option<wire::Position>) -> Option<LogId> {
+pub(crate) fn from_wire_log_id(position: Option<wire::Position>) -> Option<LogId> {
     position.map(|position| types::log_id(from_position(position)))
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn to_member(member: &Member, voter: bool) -> wire::Member {
     }
 }
 
-/// Converts a joining replica, which has no node id yet, and checks that its addresses can be dialled.
+/// Parses the member record of a joining replica, which has no node id yet, and validates its addresses.
 pub(crate) fn from_applicant(applicant: Option<wire::Member>) -> Result<Member, Status> {
     let member = from_member(required(applicant, "applicant")?)?;
     for address in [
@@ -94,8 +95,8 @@ pub(crate) fn from_member(member: wire::Member) -> Result<Member, Status> {
 pub(crate) fn to_append(request: AppendEntriesRequest<TypeConfig>) -> wire::AppendRequest {
     wire::AppendRequest {
         vote: Some(to_vote(&request.vote)),
-        prev: to_log_id(request.prev_log_id.as_ref()),
-        leader_commit: to_log_id(request.leader_commit.as_ref()),
+        prev: to_wire_log_id(request.prev_log_id.as_ref()),
+        leader_commit: to_wire_log_id(request.leader_commit.as_ref()),
         entries: request.entries.into_iter().map(to_entry).collect(),
         heartbeat: false,
     }
@@ -105,8 +106,10 @@ pub(crate) fn from_append(request: wire::AppendRequest) -> Result<AppendEntriesR
     let vote = from_vote(request.vote)?;
     Ok(AppendEntriesRequest {
         vote,
-        prev_log_id: from_log_id(request.prev),
-        leader_commit: later_commit::trusted(&vote, from_log_id(request.leader_commit)),
+        prev_log_id: from_wire_log_id(request.prev),
+        // Drop a commit position from a later term than the request's. A race in openraft can send one, and
+        // it would commit overwritten entries.
+        leader_commit: later_commit::trusted(&vote, from_wire_log_id(request.leader_commit)),
         entries: request
             .entries
             .into_iter()
@@ -124,7 +127,7 @@ fn to_entry(entry: Entry) -> wire::Entry {
         }
     };
     wire::Entry {
-        position: to_log_id(Some(&entry.log_id)),
+        position: to_wire_log_id(Some(&entry.log_id)),
         payload: Some(payload),
     }
 }
@@ -149,7 +152,7 @@ pub(crate) fn to_append_result(result: StreamAppendResult<TypeConfig>) -> wire::
     use wire::append_response::Result as Wire;
     let result = match result {
         Ok(last) => Wire::Matched(wire::Matched {
-            last: to_log_id(last.as_ref()),
+            last: to_wire_log_id(last.as_ref()),
         }),
         Err(StreamAppendError::Conflict(at)) => Wire::Conflict(to_position(types::position(&at))),
         Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(to_vote(&vote)),
@@ -162,7 +165,7 @@ pub(crate) fn from_append_result(
 ) -> Result<StreamAppendResult<TypeConfig>, Status> {
     use wire::append_response::Result as Wire;
     Ok(match required(response.result, "result")? {
-        Wire::Matched(matched) => Ok(from_log_id(matched.last)),
+        Wire::Matched(matched) => Ok(from_wire_log_id(matched.last)),
         Wire::Conflict(at) => Err(StreamAppendError::Conflict(types::log_id(from_position(at)))),
         Wire::HigherVote(vote) => Err(StreamAppendError::HigherVote(from_vote(Some(vote))?)),
     })
@@ -171,15 +174,16 @@ pub(crate) fn from_append_result(
 pub(crate) fn to_vote_request(request: &openraft::raft::VoteRequest<TypeConfig>) -> wire::VoteRequest {
     wire::VoteRequest {
         vote: Some(to_vote(&request.vote)),
-        last: to_log_id(request.last_log_id.as_ref()),
-        bypass_lease: request.leadership_transfer,
+        last: to_wire_log_id(request.last_log_id.as_ref()),
+        bypass_lease: request.leadership_transfer, // Voters then ignore the old leader's lease.
     }
 }
 
 pub(crate) fn from_vote_request(
     request: wire::VoteRequest,
 ) -> Result<openraft::raft::VoteRequest<TypeConfig>, Status> {
-    let mut converted = openraft::raft::VoteRequest::new(from_vote(request.vote)?, from_log_id(request.last));
+    let mut converted =
+        openraft::raft::VoteRequest::new(from_vote(request.vote)?, from_wire_log_id(request.last));
     converted.leadership_transfer = request.bypass_lease;
     Ok(converted)
 }
@@ -187,7 +191,7 @@ pub(crate) fn from_vote_request(
 pub(crate) fn to_vote_response(response: &openraft::raft::VoteResponse<TypeConfig>) -> wire::VoteResponse {
     wire::VoteResponse {
         vote: Some(to_vote(&response.vote)),
-        last: to_log_id(response.last_log_id.as_ref()),
+        last: to_wire_log_id(response.last_log_id.as_ref()),
         granted: response.vote_granted,
     }
 }
@@ -198,7 +202,7 @@ pub(crate) fn from_vote_response(
     let vote = from_vote(response.vote)?;
     Ok(openraft::raft::VoteResponse::new(
         vote,
-        from_log_id(response.last),
+        from_wire_log_id(response.last),
         response.granted,
     ))
 }
@@ -207,14 +211,14 @@ pub(crate) fn to_transfer(request: &TransferLeaderRequest<TypeConfig>) -> wire::
     wire::TransferLeaderRequest {
         from: Some(to_vote(request.from_leader())),
         to: request.to_node_id().0,
-        last: to_log_id(request.last_log_id()),
+        last: to_wire_log_id(request.last_log_id()),
     }
 }
 
 pub(crate) fn from_transfer(
     request: wire::TransferLeaderRequest,
 ) -> Result<TransferLeaderRequest<TypeConfig>, Status> {
-    let last: Option<LogIdOf<TypeConfig>> = from_log_id(request.last);
+    let last: Option<LogIdOf<TypeConfig>> = from_wire_log_id(request.last);
     Ok(TransferLeaderRequest::new(
         from_vote(request.from)?,
         NodeId(request.to),

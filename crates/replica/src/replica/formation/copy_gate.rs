@@ -1,8 +1,9 @@
 //! Blocks a restarting replica while its data directory may be a copy.
 //!
-//! A blocked replica runs no Raft, and neither opens nor accepts liveness links. So it cannot vote or lead,
-//! and no peer learns its address. It may start when it is at its address in the membership, and its peers
-//! know of no second process and of no entries that it has lost.
+//! A blocked replica runs no Raft, and neither opens nor accepts liveness (crash detection) links. So it
+//! cannot vote or lead, and no peer learns its address. It may start when its address in the membership leads
+//! to this process, and its peers know neither of another process with its identity nor of log entries that
+//! it has lost.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -37,21 +38,23 @@ enum Destination {
 }
 
 pub(crate) struct CopyGate<'a> {
+    /// The replica's startup state: its name, configured addresses and reason for not being ready.
     pub(crate) formation: &'a Formation,
+    /// Holds this replica's identity (`me`), and decides from the peers' records whether it is a copy.
     pub(crate) check: &'a CopyCheck,
     pub(crate) network: &'a Arc<dyn Network>,
     pub(crate) timing: Timing,
 }
 
 impl CopyGate<'_> {
-    /// Returns when the replica may take part in its cluster, which for a copy is never.
+    /// Returns when the replica may take part in its cluster. Never returns if the data directory is a copy.
     pub(crate) async fn block_if_copy(&self) -> Result<(), Fault> {
-        quorate_types::sabotage!(CopyAccepted => return Ok(()););
+        quorate_types::sabotage!(CopyAccepted => return Ok(());); // A bug that only tests can inject.
         let node = self.check.me.node;
         let members = self.stored_members().await.map_err(Fault::Store)?;
         let (own, peers): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| member.node == node);
-        // A replica that is not a member yet dials no peer. A sole member has no peer to disturb, and no peer
-        // that could update its address.
+        // Skip the check in two cases. A replica that is not a member yet dials no peer. A sole member has no
+        // peer to disturb, and no peer that could update its address.
         let Some(own) = own.first().filter(|_| !peers.is_empty()) else {
             return Ok(());
         };
@@ -112,8 +115,8 @@ impl CopyGate<'_> {
         }
     }
 
-    /// Never returns if a peer knows that this directory is a copy. The check is not repeated: otherwise a
-    /// copy would step in whenever the original restarts.
+    /// Never returns if a peer knows that this directory is a copy. The check is not repeated: otherwise the
+    /// copy would take the original's place whenever the original restarts.
     async fn block_if_peers_detect_copy(&self, peers: &[Member]) {
         loop {
             let requested = Instant::now();
@@ -145,8 +148,8 @@ impl CopyGate<'_> {
     }
 
     /// The latest membership in the data directory. The applied membership is used if it has this replica's
-    /// configured address, which saves reading the log. It can be older than the log's, as after a crash
-    /// during the log's replay.
+    /// configured address. Otherwise the log is searched, because it can hold a newer membership, for example
+    /// after a crash during replay. `facts()` is the store's metadata.
     async fn stored_members(&self) -> Result<Vec<Member>, StoreError> {
         let store = &self.check.store;
         let mut members = applied_members(&store.facts().memberships, store.snapshot().as_ref());

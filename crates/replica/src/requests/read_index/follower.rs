@@ -60,7 +60,6 @@ pub(crate) struct ForwardedReadsTask {
 }
 
 impl ForwardedReads {
-    /// Returns the handle, and the queue that its task reads.
     pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> (Self, Batches<Waiter>) {
         let (waiting, batch_queue) = batch_queue(READS_WAITING_MAX, OVERLOADED);
         let reads = Self {
@@ -81,6 +80,7 @@ impl ForwardedReads {
         match timeout_at(deadline, receiver).await {
             Ok(Ok(index)) => Ok(index),
             Ok(Err(_)) => Err(Unavailable::Stopped),
+            // `false`: a read has no effect, so its outcome is never unknown.
             Err(_) => Err(deadline_error(false, &self.leadership.borrow())),
         }
     }
@@ -125,7 +125,6 @@ impl ForwardedReadsTask {
         }
     }
 
-    /// Requests a read index once. Returns `None` on failure.
     async fn request_index(&self, stream: &mut ReadIndexStream, leadership: &Leadership) -> Option<Index> {
         let leader = leadership.leader.as_ref()?.node;
         if leader == self.me {
@@ -135,18 +134,21 @@ impl ForwardedReadsTask {
         let (_, peer) = connection_to(leader, &self.members.borrow(), &self.peers)?;
         let message = wire::ReadIndexRequest {
             patience_ms: messages::to_timeout_ms(REQUEST_TIMEOUT),
-            vouches: true, // This follower will check the response against its own vote.
+            // Lets the leader skip its heartbeat round if it forms a majority with this follower, which
+            // must then check that its own vote is still for that leader.
+            vouches: true,
         };
-        let mut now = self.leadership.clone();
+        let mut changes = self.leadership.clone();
         let mut client = peer.forwarding();
         let call = |request| async move { client.read_index(request).await };
         let response = tokio::select! {
             biased;
             response = timeout(REQUEST_TIMEOUT, stream.call(&peer, message, call)) => response.ok()?,
-            () = deposed(&mut now, leader) => return None,
+            () = deposed(&mut changes, leader) => return None,
         };
         let result = response.and_then(from_read_index);
         match result {
+            // Discard the index if it depends on this follower's vote, and the vote has changed.
             Ok(Ok(index)) => index.check(voted_for(&*self.store)),
             Ok(Err(why)) => {
                 tracing::debug!(%why, "the leader did not return a read index");

@@ -1,7 +1,9 @@
 //! Converts lease requests and their results to and from the peer protocol.
 //!
 //! Wire names: a `LeaseQuestion` is a request, `LeaseSaid` is its status, `patience_ms` is the timeout, and
-//! `KeeperNews` is a report about the connection of the lease's holder.
+//! `KeeperNews` is a report about the connection of the lease's holder. A `Conditional` response is valid
+//! only if the follower's vote is still for the leader term `if_follows`; `vouches` says that the follower
+//! checks this.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ use crate::requests::messages::{from_unavailable, to_timeout_ms, to_unavailable}
 use crate::requests::read_index::conditional::{Conditional, from_leader_term, to_condition};
 
 pub(crate) const REQUESTS_PER_CALL_MAX: usize = 8_192;
-/// The most unrenewed leases that a leader reports to its successor. Any others keep their full TTL.
+/// The most leases whose idle time a leader reports to its successor. Any others get a full TTL again.
 const IDLE_LEASES_MAX: usize = 400_000;
 
 pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
@@ -33,7 +35,7 @@ pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire:
     wire::AskLeasesRequest {
         questions: requests.iter().map(to_wire).collect(),
         patience_ms: to_timeout_ms(timeout),
-        vouches: true, // This follower will check the response against its own vote.
+        vouches: true,
     }
 }
 
@@ -142,6 +144,7 @@ pub(crate) fn from_statuses(
     })
 }
 
+/// Encodes how long each lease has gone without renewal, which an old leader reports to its successor.
 pub(crate) fn to_idle(idle: &[Idle]) -> wire::IdleLeasesResponse {
     use wire::idle_lease::Id;
     let to_wire = |(lease, idle): &Idle| {

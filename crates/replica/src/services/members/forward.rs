@@ -20,7 +20,7 @@ use crate::requests::routing::{connection_to, deposed, is_rejection};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The members, and whether each votes.
+/// The members, and whether each is a voter.
 type MemberList = Vec<(Member, bool)>;
 
 #[derive(Clone)]
@@ -144,6 +144,7 @@ fn final_result(attempt: Attempt, maybe_executed: &mut bool) -> Option<Result<Me
             *maybe_executed = true;
             None
         }
+        // The leader may be busy with the earlier attempt of this same change.
         Attempt::Response(Err(MemberError::Busy)) if *maybe_executed => None,
         Attempt::Response(Err(MemberError::Stopped)) if *maybe_executed => {
             Some(Err(MemberError::OutcomeUnknown))
