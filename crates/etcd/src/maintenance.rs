@@ -70,6 +70,7 @@ impl<R: AdminApi> Maintenance<R> {
     /// leader, so that an operator can compare replicas after a loss of quorum.
     async fn image_for_root(&self, metadata: &MetadataMap) -> Result<Image, Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
+        // Get the state that a serializable read would use, and check the permission against it.
         let recent = self.guard.recent(&self.replica, deadline).await;
         let image = recent.map_err(error::unavailable)?.image;
         let admitted = self
@@ -116,6 +117,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         // alarms.
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let has_type = request.alarm != i32::from(AlarmType::None);
+        // `alarm::named` returns the alarm in the request, or `None` if its type is `NONE` or unknown.
         let alarms = match (AlarmAction::try_from(request.action), alarm::named(&request)) {
             (Err(_), _) => return Err(error::admin(AdminError::UnknownMethod)),
             (Ok(AlarmAction::Get), named) => {
@@ -235,6 +237,7 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     async fn downgrade(&self, request: Request<DowngradeRequest>) -> RpcResult<DowngradeResponse> {
         let required = self.require(request.metadata(), KvRequirement::Root).await;
         required.map_err(error::denied)?;
+        // Every downgrade request fails. The request only determines which error is returned.
         let rejection = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
         Err(error::admin(rejection))
     }

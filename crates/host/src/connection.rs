@@ -38,7 +38,7 @@ struct Inner {
     needs_prompt_pongs: AtomicBool,
     go_away: Notify,
     state: Mutex<State>,
-    /// Notifies async waiters. Unlike a callback, a cancelled waiter leaves nothing behind.
+    /// Notifies async waiters. A cancelled waiter frees its memory, whereas a callback stays registered.
     ended: watch::Sender<Option<Ended>>,
 }
 

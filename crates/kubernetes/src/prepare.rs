@@ -66,7 +66,7 @@ pub struct Restore {
     pub target_revision: Option<u64>,
 }
 
-/// Replaces this pod's data if the rebuild is pending for it. Returns [`Error::Retry`] if another pod goes first.
+/// Replaces this pod's data if the rebuild is pending for it. Returns [`Error::Retry`] if it must wait.
 pub async fn run(options: &Options) -> Result<(), Error> {
     let Options {
         key, name, progress, ..
@@ -97,6 +97,7 @@ pub async fn run(options: &Options) -> Result<(), Error> {
         ));
         return write(&done, "", volume);
     }
+    // One pod goes first, and the others keep their data until it has succeeded.
     let first = options.survivor.as_ref().or(progress.pods.first());
     match first.filter(|first| progress.pending.contains(first)) {
         Some(first) if first != name => Err(Error::Retry(format!(

@@ -50,6 +50,7 @@ impl World {
 
 #[test]
 fn index_nodes_build_as_many_at_once_as_they_have_slots() {
+    // Columns: name, workers, number of segments, expected tasks per node.
     let cases: &[(&str, Workers<'_>, usize, &str)] = &[
         ("no workers", &[], 2, ""),
         ("query nodes get no index tasks", &[("q1", 9)], 2, ""),
@@ -85,8 +86,8 @@ fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
     world.drain("i2");
     world.run_until_idle();
     tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
-    for done in ["i2", "i1", "i1"] {
-        world.report_all_built(done);
+    for index_node in ["i2", "i1", "i1"] {
+        world.report_all_built(index_node);
         world.run_until_idle();
         tasks_per_node.push(world.assignments_per_worker(WorkKind::IndexTask));
     }
@@ -95,6 +96,7 @@ fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
 
 #[test]
 fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
+    // Columns: name, initial nodes, nodes that join later, rows of each segment, expected segments per node.
     let cases: &[(&str, Workers<'_>, Workers<'_>, &[u64], &str)] = &[
         ("one node", &[("q1", 8)], &[], &[1_000; 8], "q1:8"),
         (

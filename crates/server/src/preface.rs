@@ -29,6 +29,7 @@ pub enum Protocol {
 /// A connection whose protocol is known. Reads start at its first byte.
 pub struct Detected {
     stream: Stream,
+    /// Replaces invalid `:authority` headers, which `h2` would reject. `None` once it is not needed.
     repair: Option<AuthorityRepair>,
 }
 
@@ -74,6 +75,7 @@ impl AsyncRead for Detected {
                 return Poll::Ready(Ok(()));
             };
             let mut repaired = Vec::new();
+            // `filter` returns false when no further input needs repair.
             if !repair.filter(&buffer.filled()[before..], &mut repaired) {
                 this.repair = None;
             }

@@ -1,4 +1,4 @@
-//! Reads PEM files. Messages never quote their content, because it may be a private key.
+//! Reads PEM files. Error messages never quote a file's content, because it may be a private key.
 
 use std::fs;
 use std::io::Read;
@@ -88,7 +88,7 @@ impl Content {
         }
     }
 
-    /// Names the format of a file that lacks the expected PEM section.
+    /// Builds an error that names the actual format of a file that lacks the expected PEM section.
     fn format_error(&self, text: &str, otherwise: &'static str) -> TlsError {
         let is_key = self.file == File::Key;
         self.not_pem(match self.bytes[..] {

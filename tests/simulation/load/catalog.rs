@@ -1,6 +1,6 @@
 //! Catalog clients. They create and drop partitions ("names"), increment counters in collection properties,
 //! rename collections, allocate ids and timestamps, check their reads, and occasionally request a leadership
-//! transfer.
+//! transfer. They report each call to the `Oracle`, which checks the results and collects violations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -256,6 +256,7 @@ impl CatalogClient {
 
     async fn take_timestamps(&self) -> bool {
         let count = 1 + u32::try_from(entropy::random_u64() % 1_000).unwrap_or(0);
+        // The new timestamps must be above all that any client has received so far.
         let lower_bound = self.oracle.invariants(|all| all.timestamps.floor());
         let outcome = self.client.timestamps().take(count).await;
         if let Ok(taken) = &outcome {

@@ -1,4 +1,5 @@
 //! Tests of shard views, which say where each segment is searched. An update with `anew` replaces the view.
+//! `is_here` says whether the shard leader itself searches a segment.
 
 use super::*;
 

@@ -22,7 +22,7 @@ pub(crate) use sync::CatalogSync;
 
 /// The default limit on staleness. A healthy watch gets a message at least every five seconds.
 const AGE_MAX: Duration = Duration::from_secs(15);
-/// [`Catalog::reached`] repeats its request for a revision this often, as another caller's may replace it.
+/// [`Catalog::reached`] repeats its revision request this often, as another caller's request may replace it.
 const REPEAT_REQUEST_AFTER: Duration = Duration::from_millis(500);
 
 /// An in-memory cache of the catalog, for proxies that look up collections on every request.
@@ -86,7 +86,7 @@ impl Catalog {
 
     /// Looks up a collection by name or alias. An empty database name means the default database. Returns
     /// `None` if the collection does not exist at the cached revision. Fails with [`Error::Unavailable`] if the
-    /// cache is too stale or has not been filled yet. The message gives its age and the cause.
+    /// cache is too stale or has not been filled yet. The error gives the cache's age and the cause.
     pub fn collection(&self, database: &str, name: &str) -> Result<Option<Arc<CatalogCollection>>, Error> {
         self.read_fresh(|lookup| lookup.find(database, name))
     }

@@ -41,8 +41,8 @@ pub(super) async fn maintain(topology: Arc<Topology>, network: Arc<dyn Network>,
         let lifetime = first_response_at.map_or(Duration::ZERO, |at: Instant| at.elapsed());
         tracing::debug!(%address, why, "no connection to a replica");
         topology.on_lost(&address, why);
-        // `urgency` signals that the leader is unreachable and redials must not wait. Ignore the signal from
-        // this loss, or a replica that breaks every connection would be dialled in a tight loop.
+        // `urgency` signals that the leader is unreachable and redials must not wait. Ignore the signal that
+        // this disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgency.mark_unchanged();
         let delay = backoff.next_delay(lifetime, topology.is_disconnected(), entropy::random_fraction());
         tokio::select! {

@@ -1,5 +1,7 @@
 //! Converts the catalog's messages, writes and reads. The `Root` (linearizable) and `StaleRoot` (local)
-//! services share the reads. `self;` and `self, image;` name the variables that a macro's entries can use.
+//! services share the reads. `self;` and `self, image;` name the variables that a macro's entries can use:
+//! the converted value, and a read-only view of the state. `name`, `keys`, `properties` and `description`
+//! validate a field and return its value.
 
 use quorate_api::v1;
 use quorate_coordinator::{

@@ -39,7 +39,7 @@ reads! {
     }
 }
 
-/// Converts a worker. The caller sets `suspect` (the worker has no stream to the leader), which is local.
+/// Converts a worker. The caller sets `suspect` (the worker has no stream to the leader) from local state.
 fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     v1::WorkerInfo {
         worker_id: worker.id.0,

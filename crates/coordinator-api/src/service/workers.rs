@@ -140,6 +140,7 @@ impl Workers {
         to: WorkerId,
         deadline: Instant,
     ) -> Result<bool, Status> {
+        // `holder` is the worker that has the item, and `next` the worker that it is moving to.
         let state = image.work_state(work);
         if state
             .as_ref()
@@ -178,9 +179,10 @@ fn find_worker(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Sta
 /// The only one of `items` that exists and suits the kind of the worker `to`.
 fn select_item(image: &Image, items: &[Work], to: WorkerId) -> Result<Work, Malformed> {
     let kind = image.worker(to).map(|worker| worker.kind);
-    let fits = |work: &&Work| Some(work.kind().worker()) == kind && image.work_state(**work).is_some();
-    let mut fitting = items.iter().filter(fits);
-    match (fitting.next(), fitting.next()) {
+    let is_candidate =
+        |work: &&Work| Some(work.kind().worker()) == kind && image.work_state(**work).is_some();
+    let mut candidates = items.iter().filter(is_candidate);
+    match (candidates.next(), candidates.next()) {
         (Some(work), None) => Ok(*work),
         (None, _) => Err(Malformed::new(
             "work",

@@ -50,13 +50,14 @@ impl Sizes {
         })
     }
 
+    /// Shards times partitions, which counts against the cluster-wide capacity limit.
     fn capacity(&self) -> u64 {
         u64::from(self.shards) * u64::from(self.partitions)
     }
 }
 
 impl Collection {
-    /// Whether the command would create this collection.
+    /// Whether the command would create an identical collection, so that repeating it succeeds.
     fn is_same(&self, command: &CreateCollection, sizes: &Sizes) -> bool {
         self.description == command.description
             && self.consistency_level == command.consistency_level

@@ -17,8 +17,8 @@ pub(crate) fn step(txn: &mut Txn<'_>, job: Job) -> bool {
     };
     for _ in 0..JOB_STEP_OBJECTS_MAX {
         let next = match job.kind {
-            JobKind::AdoptCollections => channel::open_next_collection(txn, after),
-            JobKind::AdoptSessions => session::enroll_next_worker(txn, after),
+            JobKind::BackfillChannels => channel::open_next_collection(txn, after),
+            JobKind::BackfillWorkers => session::enroll_next_worker(txn, after),
             JobKind::LoadReplicas => load::reconcile_next(txn, job.collection, job.target_id, after),
             JobKind::ReleaseReplicas => load::release_next(txn, job.collection, job.target_id, after),
             JobKind::DropCollectionSegments => drop_segments::drop_next(txn, job.collection, None, after),

@@ -79,7 +79,7 @@ fn add_to_totals(txn: &mut Txn<'_>, collection: &Collection, partitions: i64) {
     counts.capacity = counts.capacity.wrapping_add_signed(capacity);
 }
 
-/// Creates the partitions of a new collection, whose row already has their number.
+/// Creates the partitions of a new collection, whose `partitions` field already counts them.
 pub(crate) fn create_initial(txn: &mut Txn<'_>, collection: &Collection) {
     if collection.schema.has_partition_key() {
         for number in 0..collection.partitions {

@@ -15,8 +15,8 @@ pub(crate) const JOBS: Table<(JobKind, (CollectionId, u64)), Progress> = Table::
 codes! {
     /// The kind of a background job, with a description of what the job processes.
     JobKind {
-        AdoptCollections = 1 => "channels for collections from before feature level 5",
-        AdoptSessions = 2 => "work for sessions from before feature level 5",
+        BackfillChannels = 1 => "channels for collections from before feature level 5",
+        BackfillWorkers = 2 => "work for sessions from before feature level 5",
         DropCollectionSegments = 10 => "segments of a dropped collection",
         DropPartitionSegments = 11 => "segments of a dropped partition",
         SealSegments = 12 => "the flush of a collection",
@@ -65,7 +65,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>, kind: JobKind, collection: CollectionId, 
 /// Starts the jobs that create channels for the collections, and worker rows for the sessions, that existed
 /// before the cluster reached the feature level that introduced assignments.
 pub(crate) fn begin_upgrade_jobs(txn: &mut Txn<'_>) {
-    for kind in [JobKind::AdoptCollections, JobKind::AdoptSessions] {
+    for kind in [JobKind::BackfillChannels, JobKind::BackfillWorkers] {
         begin(txn, kind, CollectionId(0), 0);
     }
 }

@@ -321,7 +321,7 @@ fn jobs_create_channels_and_workers_for_objects_that_predate_assignments() {
     let jobs: Vec<Job> = log.image().jobs().collect();
     let kinds: Vec<_> = jobs.iter().map(|job| job.kind).collect();
     // These jobs create the channels of existing collections, and the workers of existing sessions.
-    assert_eq!(kinds, [JobKind::AdoptCollections, JobKind::AdoptSessions]);
+    assert_eq!(kinds, [JobKind::BackfillChannels, JobKind::BackfillWorkers]);
     let mut steps = Vec::new();
     for job in jobs {
         loop {

@@ -1,7 +1,7 @@
 //! Authenticates a caller as the user named by the common name of its verified client certificate.
 //!
 //! The services identify a caller by the token in the request's metadata, and pass that token on to each
-//! other. So a request that has a certificate and no token gets a token here. The token contains a key that
+//! other. So a request that has a certificate and no token gets a token here. The token holds a secret that
 //! never leaves this process, so no client can forge one.
 
 use http::{HeaderValue, Request};
@@ -10,15 +10,15 @@ use quorate_kv::KvCaller;
 
 use super::token::HEADERS;
 
-/// Issues and parses tokens of the form `KEY/NAME`: the secret `key` and the common name, both in hex.
+/// Issues and parses tokens of the form `SECRET/NAME`: a random secret and the common name, both in hex.
 pub(super) struct CertificateTokens {
-    key: u128,
+    secret: u128,
 }
 
 impl CertificateTokens {
     pub(super) fn new() -> Self {
         Self {
-            key: entropy::random_u128(),
+            secret: entropy::random_u128(),
         }
     }
 
@@ -40,7 +40,7 @@ impl CertificateTokens {
         };
         let token = format!(
             "{:x}/{}",
-            self.key,
+            self.secret,
             base16ct::lower::encode_string(name.as_bytes())
         );
         let mut token = HeaderValue::try_from(token).expect("hexadecimal digits are a valid header value");
@@ -50,8 +50,8 @@ impl CertificateTokens {
 
     /// The user, if this process issued the token for a certificate.
     pub(super) fn caller(&self, token: &str) -> Option<KvCaller> {
-        let (key, name) = token.split_once('/')?;
-        if u128::from_str_radix(key, 16).ok()? != self.key {
+        let (secret, name) = token.split_once('/')?;
+        if u128::from_str_radix(secret, 16).ok()? != self.secret {
             return None;
         }
         Some(KvCaller {

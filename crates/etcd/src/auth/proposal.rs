@@ -1,7 +1,7 @@
-//! Proposes a write on behalf of its caller, who is checked here and again when the write is applied.
+//! Proposes a write on behalf of its caller, whose permissions `Guard` checks now and again at apply time.
 //!
 //! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to
-//! any caller that repeats such an id. To prevent leaks, the id's client part is a hash of the proxy's secret
+//! any caller that repeats such an id. To prevent leaks, the id's `client` is a hash of the proxy's secret
 //! and the caller's user name, and the caller is authorised before each attempt. Even with the secret, a user
 //! can fetch only its own results, and never those of a replica or of the coordinator API.
 
@@ -83,8 +83,8 @@ impl Guard {
         let Some(need) = command.as_kv().and_then(KvCommand::requirement) else {
             return Ok(command.clone());
         };
-        let admitted = self.admit(replica, image, credentials, &need, deadline).await;
-        let (_, caller) = admitted.map_err(error::denied)?;
+        let authorised = self.admit(replica, image, credentials, &need, deadline).await;
+        let (_, caller) = authorised.map_err(error::denied)?;
         Ok(match caller {
             Some(caller) => Command::AsUser(caller, Box::new(command.clone())),
             None => command.clone(),

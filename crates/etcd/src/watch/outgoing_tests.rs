@@ -32,7 +32,7 @@ fn watches(list: &[(WatchId, &str, bool, &[i32])]) -> Watches {
 }
 
 /// A change set that puts these keys, each with a value of size `bytes`.
-fn set(revision: u64, keys: &[&'static str], bytes: usize) -> Arc<ChangeSet> {
+fn puts(revision: u64, keys: &[&'static str], bytes: usize) -> Arc<ChangeSet> {
     let row = Arc::new(Row {
         value: Bytes::from(vec![0; bytes]),
         create_revision: Revision(revision),
@@ -68,7 +68,7 @@ fn a_live_change_is_sent_to_each_watch_that_does_not_filter_it_out() {
     let mut watches = watches(&[(1, "a", false, &[]), (2, "a", false, noput), (3, "b", false, &[])]);
     let mut outgoing = Outgoing::default();
     let ids = vec![1, 2, 3, 99].into_iter();
-    outgoing.push_events(FIELDS, Batch::Live(set(7, &["a", "a", "b"], 1), ids));
+    outgoing.push_events(FIELDS, Batch::Live(puts(7, &["a", "a", "b"], 1), ids));
     assert_eq!(drain(&mut outgoing, &mut watches), [(1, 7, 2), (3, 7, 1)]);
     let idle = [1, 2, 3].map(|id| watches.get(id).map(|watch| watch.is_idle));
     assert_eq!(idle, [Some(false), Some(true), Some(false)]);
@@ -81,27 +81,27 @@ fn history_is_sent_in_whole_revisions_and_bounded_responses() {
     let cases: Vec<(&str, Vec<Arc<ChangeSet>>, Vec<(WatchId, i64, usize)>)> = vec![
         (
             "a few revisions share a response whose header has the last revision read",
-            vec![set(3, &["a"], 1), set(5, &["a", "a"], 1)],
+            vec![puts(3, &["a"], 1), puts(5, &["a", "a"], 1)],
             vec![(1, 9_999, 3)],
         ),
         (
             "a response ends at the revision limit",
-            (2..many + 5).map(|revision| set(revision, &["a"], 1)).collect(),
+            (2..many + 5).map(|revision| puts(revision, &["a"], 1)).collect(),
             vec![(1, WATCH_RESPONSE_REVISIONS as i64 + 1, 1_000), (1, 9_999, 3)],
         ),
         (
             "a response ends at the byte limit",
-            (2..7).map(|revision| set(revision, &["a"], half)).collect(),
+            (2..7).map(|revision| puts(revision, &["a"], half)).collect(),
             vec![(1, 3, 2), (1, 5, 2), (1, 9_999, 1)],
         ),
         (
             "a large revision stays whole",
-            vec![set(2, &["a", "a", "a", "a", "a"], half), set(3, &["a"], 1)],
+            vec![puts(2, &["a", "a", "a", "a", "a"], half), puts(3, &["a"], 1)],
             vec![(1, 2, 5), (1, 9_999, 1)],
         ),
         (
             "no matching events",
-            vec![set(2, &["b"], 1), set(3, &["b"], 1)],
+            vec![puts(2, &["b"], 1), puts(3, &["b"], 1)],
             vec![],
         ),
     ];
@@ -117,7 +117,7 @@ fn history_is_sent_in_whole_revisions_and_bounded_responses() {
 fn fragments_are_not_interleaved_with_other_responses() {
     let mut watches = watches(&[(1, "a", true, &[]), (2, "a", false, &[])]);
     let mut outgoing = Outgoing::default();
-    let large = set(4, &["a", "a", "a"], 1 << 20);
+    let large = puts(4, &["a", "a", "a"], 1 << 20);
     outgoing.push_events(FIELDS, Batch::Live(large, vec![1, 2].into_iter()));
     let first = outgoing.next(&mut watches).unwrap();
     assert_eq!((first.watch_id, first.events.len(), first.fragment), (1, 1, true));

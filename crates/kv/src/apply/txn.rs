@@ -1,4 +1,5 @@
 //! Executes etcd transactions: chooses the branches, validates their operations, and then applies them.
+//! A row is a key-value pair. `Budget` limits the bytes of rows in a result; rows beyond it are omitted.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -171,11 +172,11 @@ fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut Budget) -
         store.delete(key.clone());
     }
     let deleted = rows.len() as u64;
-    let keeps_rows = delete.prev_kv && budget.admits(rows.iter().map(|(key, row)| (key, row)));
+    let returns_rows = delete.prev_kv && budget.admits(rows.iter().map(|(key, row)| (key, row)));
     let before = rows.into_iter().map(|(key, row)| KeyRow { key, row });
     KvResultKind::Delete {
         deleted,
-        before: before.filter(|_| keeps_rows).collect(),
+        before: before.filter(|_| returns_rows).collect(),
     }
 }
 

@@ -76,6 +76,7 @@ impl KvStore {
             return cost;
         }
         let wanted = self.rows_of(range).filter(|(_, row)| matches_filters(range, row));
+        // `fetched_max` is the number of pairs that the read collects before it sorts and applies the limit.
         for (key, row) in wanted.take(fetched_max(range)) {
             let bytes = key.len() + if range.keys_only { 0 } else { row.value.len() };
             cost = cost.plus(KvCost { rows: 1, bytes });

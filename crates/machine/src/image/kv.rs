@@ -37,7 +37,7 @@ impl Image {
         self.state.kv.visit_txn(txn, keys_max).is_some()
     }
 
-    /// The size of what [`Self::kv_range`] would return. Scans the range, and allocates nothing for its rows.
+    /// The size of the result of [`Self::kv_range`]. Scans the range, and allocates nothing for its rows.
     pub fn kv_range_cost(&self, range: &KvRange) -> KvCost {
         self.state.kv.range_cost(range)
     }
@@ -150,7 +150,7 @@ impl Image {
         quorate_kv::active_alarms(&self.state.metadata().rows)
     }
 
-    /// The pending members, ascending by node id. Some may have started already.
+    /// The members that were added before they started, ascending by node id. Some may have started since.
     pub fn pending_members(&self) -> Vec<PendingMember> {
         quorate_kv::pending_members(&self.state.metadata().rows)
     }

@@ -61,6 +61,7 @@ fn alarms_block_writes_until_the_last_one_is_cleared() {
     let mut node = new_node();
     let growing_writes = &["put", "grant"][..];
     let writes = &["put", "grant", "delete", "revoke", "compact"][..];
+    // Columns: the command, whether its alarm was active before, and the commands that are blocked after it.
     let steps = [
         (set(NoSpace, 1, false), false, &[][..]),
         (set(NoSpace, 1, true), false, growing_writes),

@@ -52,7 +52,7 @@ pub struct Explanation {
     pub sentences: Vec<String>,
 }
 
-/// Explains each assignment independently. `now` is as in [`plan`](crate::plan).
+/// Explains each assignment independently. `now` is the time on the planner's clock.
 #[must_use]
 pub fn explain(image: &CoordinatorState, now: LogTime, works: &[Work]) -> Vec<Explanation> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
@@ -94,6 +94,7 @@ pub fn explain_rejected_move(
         | Work::QuerySegment {
             replica, collection, ..
         } => {
+            // A query node may serve only one replica of a collection.
             let served = image.replica_at(to, collection);
             served.filter(|served| *served != replica).map(Obstacle::Serves)
         }
@@ -125,9 +126,10 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
         },
     };
     if !work_state.retired
-        && let Some(meanwhile) = absent::meanwhile(context, work)
+        && let Some(interim_note) = absent::meanwhile(context, work)
     {
-        sentences.insert(1, meanwhile);
+        // The note says how a segment's rows are served until it is loaded, or after its compaction.
+        sentences.insert(1, interim_note);
     }
     if work_state.failures > 0 {
         sentences.push(phrases::failed(&work_state));
@@ -170,6 +172,7 @@ fn explain_unassigned(
             "No worker holds this assignment"
         }
     };
+    // After a failure, the assignment may not be placed again before `free_at`.
     if work_state.free_at > context.now {
         let left_ms = work_state.free_at.0 - context.now.0;
         let sentence = format!("{no_holder}; it will be retried in {}.", seconds(left_ms));
@@ -187,6 +190,7 @@ fn explain_unassigned(
 
 /// Explains why each worker of the right kind, other than `except`, cannot take an assignment.
 fn obstacles(context: &mut Context<'_>, work: Work, except: Option<WorkerId>) -> Vec<(Obstacle, String)> {
+    // How the query nodes are divided among the collection's replicas.
     let split = context.split_for(work);
     let kind = work.kind().worker();
     let live = context.pool.live.iter().enumerate();

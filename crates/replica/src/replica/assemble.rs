@@ -48,11 +48,12 @@ pub(super) fn assemble(
     let (proposer, proposer_task) = Proposer::new(
         consensus.clone(),
         leadership.clone(),
-        applied_state.settled(),
+        applied_state.settled(), // True once a new cluster has agreed on its version.
         Arc::clone(clock),
         Arc::clone(&shared.metrics),
     );
     tasks.spawn(proposer_task.run(stop()));
+    // Serves a ReadIndex without a heartbeat round if the leader and the calling follower are a majority.
     let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&shared.store));
     let (read_index, read_index_task) = ReadBarrier::new(consensus.clone(), leadership.clone());
     tasks.spawn(read_index_task.run(stop()));
@@ -81,7 +82,7 @@ pub(super) fn assemble(
     };
     tasks.spawn(contact.run(stop()));
 
-    let members_task = MemberManagerTask {
+    let manager_setup = MemberManagerTask {
         consensus: consensus.clone(),
         leadership: leadership.clone(),
         proposer: proposer.clone(),
@@ -89,8 +90,9 @@ pub(super) fn assemble(
         applied_state: applied_state.clone(),
         etcd_membership: shared.config.etcd_membership,
     };
-    let (member_manager, manager_task) = members_task.start(stop());
+    let (member_manager, manager_task) = manager_setup.start(stop());
     tasks.spawn(manager_task);
+    // Updates this replica's member record if its configuration has changed.
     let publisher = Publisher {
         configured: shared.formation.own().clone(),
         etcd_membership: shared.config.etcd_membership,

@@ -84,6 +84,7 @@ pub(super) fn check_directory(
 
 /// Opens the directory and increments its boot count.
 pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<OpenedDirectory, OpenError> {
+    // Fail if `root` is empty but an ancestor or a child has replica data, which suggests a wrong path.
     misplaced::reject(root)?;
     let (directory, lock) = prepare_directory(root)?;
     let CheckedDirectory {
@@ -175,7 +176,7 @@ fn open_metadata(directory: &Directory) -> Result<OpenedMetadata, OpenError> {
         Ok(OpenedMetadata::Opened(sled, Box::new(stored)))
     });
     match opened {
-        Ok(found) => Ok(found),
+        Ok(metadata) => Ok(metadata),
         Err(MetadataError::Newer(found)) => Err(OpenError::NewerFormat {
             path: directory.metadata.clone(),
             found,

@@ -119,7 +119,7 @@ fn serve(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> 
             files::run(files_state, jobs, &files_log_queue);
             drop(files_guards);
         });
-    let handed_over = match spawned {
+    let caller_has_store = match spawned {
         Ok(thread) => send_opened(Ok((
             DiskStore {
                 log_queue: Arc::clone(&log_queue),
@@ -136,7 +136,7 @@ fn serve(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Opened) -> 
             false
         }
     };
-    if handed_over && catch_unwind(AssertUnwindSafe(|| log.run(&log_queue))).is_err() {
+    if caller_has_store && catch_unwind(AssertUnwindSafe(|| log.run(&log_queue))).is_err() {
         log_queue.fail(StoreFault::invariant("the log's thread panicked"));
     }
     // Release the lock first, so that the directory is free when `close` returns.
@@ -187,6 +187,7 @@ impl Store for DiskStore {
         Box::pin(async move {
             match self.log_queue.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
+                // The entries are not in memory, so the log thread reads them and responds.
                 Err(response) => response.await.unwrap_or(Err(StoreError::Closed)),
             }
         })

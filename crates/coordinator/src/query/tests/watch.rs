@@ -1,4 +1,4 @@
-//! Tests that the shard leaders that a watcher derives from events equal those that a direct read returns.
+//! Tests that a watcher derives the same shard leaders from events as a direct read returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,8 +41,8 @@ impl Watcher {
     }
 
     fn catch_up(&mut self, image: &CoordinatorState) {
-        for set in image.history(self.next).expect("the history is retained") {
-            for change in set.changes.iter().filter(|change| change.kind().is_some()) {
+        for change_set in image.history(self.next).expect("the history is retained") {
+            for change in change_set.changes.iter().filter(|change| change.kind().is_some()) {
                 self.apply_event(change.resource_before(), change.resource_after());
             }
         }
@@ -109,7 +109,7 @@ fn move_away(scenario: &mut Scenario, from: &str, to: &str) {
     let image = scenario.image();
     let id = |name: &str| {
         let node = nodes(&image).into_iter().find(|node| node.worker.name == name);
-        node.and_then(|node| node.work_as)
+        node.and_then(|node| node.work_as) // The worker id of the session.
             .expect("the node has a worker id")
     };
     let (from, to) = (id(from), id(to));
@@ -145,8 +145,8 @@ fn watch_events_and_direct_reads_agree_on_the_shard_leaders() {
     let mut watcher = Watcher::new(&scenario.image());
     // Each step has a label, an action, and the expected number of shard leaders afterwards.
     let steps: [(&str, fn(&mut Scenario), usize); 12] = [
-        ("loaded", |scenario| _ = scenario.run(&load(2)), 0),
-        ("assigned", Scenario::assign_all, 0),
+        ("load requested", |scenario| _ = scenario.run(&load(2)), 0),
+        ("work assigned", Scenario::assign_all, 0),
         ("q1 confirms", |scenario| scenario.report_all(&["q1"]), 2),
         ("all nodes confirm", |scenario| scenario.report_all(&[]), 4),
         ("q1 restarts", |scenario| _ = scenario.run(&open_session("q1")), 2),
@@ -168,7 +168,7 @@ fn watch_events_and_direct_reads_agree_on_the_shard_leaders() {
         ),
         ("q3 stops", |scenario| close(scenario, "q3"), 2),
         ("other nodes take over", take_over, 4),
-        ("released", |scenario| _ = scenario.run(&release(&[])), 0),
+        ("load released", |scenario| _ = scenario.run(&release(&[])), 0),
     ];
     for (name, step, want) in steps {
         step(&mut scenario);

@@ -1,4 +1,4 @@
-//! Decides from the events of one liveness link whether a peer's process has ended. It does no I/O.
+//! Decides from the events of a liveness link (a crash-detection connection) whether a peer has died. No I/O.
 //!
 //! A process counts as dead only if its established link broke, and then the same address and port either
 //! refused a connection or answered as a new process of that node. A refusal without an earlier link, a

@@ -68,8 +68,8 @@ pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>,
     Ok(Some(new))
 }
 
-/// The voters that respond at the addresses they will have once `moved` is written. A liveness link does not
-/// show that, because it survives an address change.
+/// The voters that respond at the addresses they will have once `moved` is written. An open liveness link
+/// (crash-detection connection) does not show that, because it survives an address change.
 pub(crate) async fn responding(view: &View, moved: &Member, network: &Arc<dyn Network>) -> BTreeSet<NodeId> {
     let voters = view.voters.iter().filter_map(|node| view.members.get(node));
     let calls = voters.map(|voter| async move {
@@ -77,6 +77,7 @@ pub(crate) async fn responding(view: &View, moved: &Member, network: &Arc<dyn Ne
         let response = identify_peer(&member.name, &member.peer_address, network)
             .await
             .ok()?;
+        // The incarnation is the random id of the member's data directory.
         (response.incarnation == member.incarnation).then_some(member.node)
     });
     join_all(calls).await.into_iter().flatten().collect()
@@ -88,7 +89,7 @@ pub(crate) fn step(view: &View, node: NodeId, responding: &BTreeSet<NodeId>) -> 
     let needed = voters / 2 + 1;
     if reachable < needed {
         return Err(MemberError::QuorumAtRisk {
-            whose: FUTURE,
+            whose: FUTURE, // The error is about the voters after the change.
             voters,
             reachable,
             needed,

@@ -23,7 +23,7 @@ use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
 
 /// The state machine under test. The suite starts at indexes above 0, which is a fault in a real cluster, so
-/// the missing entries are skipped first.
+/// this wrapper first advances the applied index past the missing entries.
 pub(super) struct SuiteMachine(pub(super) StateMachine);
 
 pub(super) fn log(store: Arc<dyn Store>) -> RaftLog {

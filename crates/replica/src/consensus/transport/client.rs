@@ -35,8 +35,8 @@ use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::append_responses::{OrderedResponses, TrackedRequests};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaits;
 
-/// Pauses between attempts to reach a peer that does not respond; the last one repeats. A liveness link that
-/// comes up cuts the pause short.
+/// Pauses between attempts to reach a peer that does not respond; the last one repeats. The pause ends early
+/// when the crash-detection connection to the peer comes up.
 const BACKOFF_MS: [u64; 5] = [20, 40, 80, 160, 200];
 /// Heartbeats, pre-votes and transfers get this many times the timeout that openraft suggests. A heartbeat's
 /// response then counts for about as long as the lease lasts, so a congested link does not depose the leader.
@@ -67,7 +67,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// openraft's client for one peer. It makes one for entries and one for heartbeats in each leader term.
+/// openraft's client for one peer. Each leader has one client for entries and one for heartbeats.
 pub(crate) struct RaftClient {
     network: PeerNetwork,
     /// The member as of this client's creation. Its address may have changed since.
@@ -147,6 +147,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            // Track the request order, so that openraft never credits a response to a later request.
             let mut input = TrackedRequests::new(input);
             let order = input.order();
             // Poll the first request before connecting: openraft sleeps its back-off inside the request
@@ -160,8 +161,8 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             }
             let peer = self.peer()?;
             if let Some(held) = peer.holds(&first) {
-                // The peer's vote showed that it has these entries. openraft sends the rest on another
-                // stream.
+                // The peer's vote response showed that it has the entries up to `held`, so acknowledge them
+                // on its behalf. openraft sends the remaining entries on another stream.
                 return Ok(stream::iter([Ok(Ok(Some(held)))]).boxed() as BoxStream<'s, _>);
             }
             // A heartbeat is a stream with a single request without entries. A stream must not be polled
@@ -224,6 +225,7 @@ impl NetVote<TypeConfig> for RaftClient {
         let peer = self.peer()?;
         let (request, mut client) = (peer.request(convert::to_vote_request(&request)), peer.urgent());
         let call = timeout(option.hard_ttl() * TIMEOUT_FACTOR, client.pre_vote(request));
+        // Fail the pre-vote if this replica is waiting for its own disk, or has just done so.
         let Some(response) = self.network.disk_waits.unless_waiting(call).await else {
             return Err(unreachable(Status::unavailable(
                 "this replica is waiting for its disk",

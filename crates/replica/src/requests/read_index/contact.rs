@@ -89,8 +89,8 @@ impl LeaderContact {
         self.lost.send_if_modified(std::mem::take);
     }
 
-    /// Keeps [`Self::state`] up to date.
-    async fn follow_heartbeats(
+    /// Updates [`Self::state`] from the time since the leader's last heartbeat, which `observed` records.
+    async fn monitor_heartbeats(
         self,
         observed: Arc<Observations>,
         mut leadership: watch::Receiver<Leadership>,
@@ -143,7 +143,7 @@ pub(crate) struct ContactTask {
 impl ContactTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let (observed, leadership) = (Arc::clone(&self.observed), self.leadership.clone());
-        let heartbeats = self.contact.clone().follow_heartbeats(observed, leadership);
+        let heartbeats = self.contact.clone().monitor_heartbeats(observed, leadership);
         tokio::select! {
             () = self.check_forever() => {}
             () = heartbeats => {}
@@ -214,6 +214,7 @@ impl ContactTask {
             Ok(()) = leadership.changed() => return None,
         };
         let index = from_read_index(response).ok()?.ok()?;
+        // The index may be valid only if this replica still follows that leader, which its vote shows.
         index.check(voted_for(&*self.store))
     }
 }

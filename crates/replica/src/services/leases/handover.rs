@@ -2,12 +2,12 @@
 //!
 //! A new leader starts every timer at its full TTL, because it does not know when the lease was last renewed.
 //! It then asks the previous leader which leases were not renewed during that whole term, and for how long.
-//! It subtracts that idle time from each lease that it has not renewed itself.
+//! The new leader subtracts that idle time from each lease that it has not renewed itself.
 //!
 //! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that
-//! no other leader renewed anything between the two. Idle time counts only up to a leader's last read barrier
-//! (ReadIndex round), so it includes no time after the leader was replaced or lost its majority. If the
-//! previous leader has crashed, is unreachable or runs an older release, leases keep their full TTL.
+//! no other leader renewed anything between the two terms. Idle time counts only up to a leader's last read
+//! barrier (ReadIndex round), so it includes no time after the leader was replaced or lost its majority. If
+//! the previous leader has crashed, is unreachable or runs an older release, leases keep their full TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +63,7 @@ async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
         term,
         leader: context.me,
     };
+    // The last leader change in the log. It names the previous leader if it led to this term.
     let succession = *context.succession.borrow();
     let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == own_term)
     else {

@@ -7,12 +7,13 @@
 //! After applying its first entry, a new leader starts every timer at the full TTL plus jitter, so that
 //! sessions do not all expire at once. It then subtracts the idle time that the previous leader reports
 //! ([`super::handover`]). It tracks sessions through their change events. etcd leases have no events, so it
-//! compares the current set with the set that it knows.
+//! compares the current leases with those that have timers.
 //!
-//! If an orphan grace period is set, an etcd lease whose holder's connection broke expires after that period,
-//! unless the holder returns ([`super::orphans`]). The period begins no earlier than this leader's term. With
-//! that setting, a lease whose holder may be stuck at a silent (unresponsive) replica also gets
-//! [`SILENT_REPLICA_EXTENSION`].
+//! If an orphan grace period is set, an etcd lease whose holder's connection broke (an *orphan*) expires
+//! after that period, unless the holder returns ([`super::orphans`]). The period begins no earlier than this
+//! leader's term. With that setting, a lease whose holder may be stuck at a silent (unresponsive) replica
+//! also gets [`SILENT_REPLICA_EXTENSION`]. A *fenced* lease is never shortened or extended, because a proxy
+//! kills its holder just before the exact TTL ends.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -127,7 +128,7 @@ impl Running {
                     self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_FACTOR + RECONNECT_WAIT_MAX;
                 Some(self.reconnecting_until.min(latest))
             }
-            Leased::Kv(grant) if is_fenced(grant.lease) => None, // Its holder relies on the exact TTL.
+            Leased::Kv(grant) if is_fenced(grant.lease) => None,
             Leased::Kv(grant) => {
                 let is_orphan = self.guard.as_ref()?.is_orphan(grant);
                 let ttl_ends = self.timers.ttl_ends_via(lease, silent)?;
@@ -259,11 +260,11 @@ impl Lessor {
         }
     }
 
-    /// Whether some lease from an earlier term has not been renewed in this one.
+    /// Whether any lease from an earlier term has not been renewed in this one.
     pub(crate) fn awaits_renewals(&self) -> bool {
         self.running()
             .as_ref()
-            .is_some_and(|running| running.timers.awaits_any())
+            .is_some_and(|running| running.timers.has_unrenewed())
     }
 
     /// Records that a read barrier that began at `began` has confirmed this replica's leadership.
@@ -302,7 +303,9 @@ impl Lessor {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
             let ttl = Duration::from_millis(lease.ttl_ms);
-            running.timers.start_new(Leased::Session(lease.id), ttl, now);
+            running
+                .timers
+                .start_if_absent(Leased::Session(lease.id), ttl, now);
         }
         self.wake.notify_one();
     }
@@ -361,9 +364,9 @@ impl Lessor {
         let mut running = self.running();
         let running = running.as_mut()?;
         let timer = Leased::Session(lease);
-        let is_returning = running.timers.is_awaited(timer);
+        let is_first_renewal = running.timers.is_unrenewed(timer);
         let ttl = running.timers.renew(timer, arrived)?;
-        if is_returning {
+        if is_first_renewal {
             running.reconnecting_until = running
                 .reconnecting_until
                 .max(now + running.resume_time * RECONNECT_FACTOR);
@@ -380,13 +383,13 @@ impl Lessor {
             let timer = Leased::Session(lease.id);
             running
                 .timers
-                .start_new(timer, Duration::from_millis(lease.ttl_ms), now);
+                .start_if_absent(timer, Duration::from_millis(lease.ttl_ms), now);
             running.timers.shorten(timer, now, grace);
         }
         self.wake.notify_one();
     }
 
-    /// Takes the leases that are to expire now. `silent` are the replicas that may have clients and do not
+    /// Removes and returns the due leases. `silent` are the replicas that may have clients and do not
     /// respond.
     fn take_due(&self, silent: &[NodeId]) -> Vec<Leased> {
         let now = self.now();
@@ -420,9 +423,9 @@ impl Lessor {
     }
 }
 
-/// Proposes expiries, and tracks new and ended leases, until `end`. `start_revision` identifies the state
-/// that the timers were started from. A watch from a later revision would miss the sessions opened in
-/// between.
+/// Proposes expiries, and tracks new and ended leases, until `end` is cancelled. `start_revision` identifies
+/// the state that the timers were started from. A watch from a later revision would miss the sessions opened
+/// in between.
 pub(crate) async fn run(
     context: JobContext,
     lessor: Arc<Lessor>,

@@ -44,7 +44,7 @@ struct Timer {
     expires_at: Duration,
     renewed_at: Duration,
     expiring: bool,
-    /// For each follower, `ttl_ends` after the last renewal that it forwarded.
+    /// For each follower, the value of `ttl_ends` after the last renewal that the follower forwarded.
     ends_via: Vec<(NodeId, Duration)>,
     /// For a lease from an earlier term, `ttl_ends` before any renewal in this one.
     inherited_ends: Option<Duration>,
@@ -84,17 +84,17 @@ impl LeaseTimers {
     }
 
     /// Whether the lease is from an earlier term and has not been renewed in this one.
-    pub(crate) fn is_awaited(&self, lease: Leased) -> bool {
+    pub(crate) fn is_unrenewed(&self, lease: Leased) -> bool {
         self.unrenewed.contains(&lease)
     }
 
-    pub(crate) fn awaits_any(&self) -> bool {
+    pub(crate) fn has_unrenewed(&self) -> bool {
         !self.unrenewed.is_empty()
     }
 
     /// The leases not yet renewed in this term, with their idle time at `until`, in order of expiry.
     pub(crate) fn idle(&self, until: Duration) -> Vec<Idle> {
-        let unrenewed = self.timers.iter().filter(|(lease, _)| self.is_awaited(**lease));
+        let unrenewed = self.timers.iter().filter(|(lease, _)| self.is_unrenewed(**lease));
         let mut unrenewed: Vec<_> = unrenewed.collect();
         unrenewed.sort_by_key(|(_, timer)| timer.ttl_ends);
         let idle = |timer: &Timer| (until + timer.ttl).saturating_sub(timer.ttl_ends);
@@ -106,7 +106,7 @@ impl LeaseTimers {
 
     /// Subtracts `idle`, the time without renewal before `since`, from a lease not yet renewed in this term.
     pub(crate) fn inherit(&mut self, lease: Leased, idle: Duration, since: Duration) {
-        if self.is_awaited(lease)
+        if self.is_unrenewed(lease)
             && let Some(timer) = self.timers.get_mut(&lease)
         {
             let ends = (since + timer.ttl).saturating_sub(idle);
@@ -139,7 +139,7 @@ impl LeaseTimers {
         known.map(|(_, ends)| *ends).chain(unknown).max()
     }
 
-    pub(crate) fn start_new(&mut self, lease: Leased, ttl: Duration, now: Duration) {
+    pub(crate) fn start_if_absent(&mut self, lease: Leased, ttl: Duration, now: Duration) {
         if !self.timers.contains_key(&lease) {
             self.start(lease, ttl, now);
         }
@@ -156,7 +156,7 @@ impl LeaseTimers {
     pub(crate) fn renew(&mut self, lease: Leased, arrived: Duration) -> Option<Duration> {
         let timer = self.timers.get_mut(&lease).filter(|timer| !timer.expiring)?;
         self.due.remove(&(timer.expires_at, lease));
-        // Renewals can be reordered while they wait for their barriers, and each must get its full TTL.
+        // Renewals can be reordered while they wait for a ReadIndex round, and each must get its full TTL.
         timer.renewed_at = timer.renewed_at.max(arrived);
         timer.ttl_ends = timer.renewed_at + timer.ttl;
         timer.expires_at = timer.ttl_ends;
@@ -315,12 +315,12 @@ mod tests {
     }
 
     #[test]
-    fn start_new_keeps_an_existing_timer() {
+    fn start_if_absent_keeps_an_existing_timer() {
         let mut timers = running();
         timers.shorten(A, ms(10), ms(20));
-        timers.start_new(A, TTL, ms(15));
+        timers.start_if_absent(A, TTL, ms(15));
         assert_eq!(timers.next_due(), Some(ms(30)), "A stays shortened");
-        timers.start_new(B, TTL, ms(15));
+        timers.start_if_absent(B, TTL, ms(15));
         assert_eq!(timers.len(), 2);
     }
 

@@ -185,6 +185,7 @@ struct Checker<'a> {
     history: &'a History<'a>,
     /// Revisions that have been matched to a call.
     explained: BTreeSet<i64>,
+    /// Each call's time span and revision, for the check against real time.
     points: Vec<(Point, &'a Call)>,
     /// Calls with an unknown outcome, none of whose values appears in the history.
     unmatched_calls: Vec<&'a Call>,
@@ -453,6 +454,7 @@ fn action_of(request: &Request, response: &Response) -> Option<Action> {
     }
 }
 
+/// The action of a write, assuming that it was executed and that its comparison succeeded.
 fn assumed_action_of(request: &Request) -> Option<Action> {
     use quorate_api::etcdserverpb::compare::TargetUnion;
     match request {
