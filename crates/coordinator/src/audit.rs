@@ -59,7 +59,7 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     audit.segments.check()?;
     audit.last_id = audit.last_id.max(audit.segments.last_id);
     index::audit::check(meta, &audit.collections)?;
-    // Both lists are in id order.
+    // Each session has a lease with the same id, and both lists are in id order.
     if audit.sessions != audit.leases {
         let id = audit.leases.len() as u64;
         let what = "the pairing of sessions and leases; lease count"; // The message continues with `id`.
@@ -143,7 +143,7 @@ impl Audit {
             }
             TableTag::ChannelUse => channel::is_valid_row(key, value).then_some(())?,
             TableTag::TimestampBound => timestamp::is_valid_row(key, value).then_some(())?,
-            // The etcd store audits these.
+            // The etcd store audits these tables.
             TableTag::KvAlarms | TableTag::PendingMember => {}
             TableTag::Role | TableTag::RoleCounters => role::row::check(key, value).then_some(())?,
 

@@ -17,7 +17,7 @@ use crate::error;
 /// The replica operations that the etcd services use. Cheap to clone.
 pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Proposes a command through the leader, and waits until this replica has applied it. A large result
-    /// comes without its key-value pairs; see [`Image::complete`].
+    /// comes without its key-value pairs, which the caller then reads with [`Image::complete`].
     fn propose(
         &self,
         command: Command,
@@ -80,7 +80,7 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
 
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// Whether this replica has been unable to reach a working leader for longer than a failover takes.
+    /// Subscribes to whether this replica has had no working leader for longer than a failover takes.
     fn leader_lost(&self) -> watch::Receiver<bool>;
 
     fn header_fields(&self) -> HeaderFields;

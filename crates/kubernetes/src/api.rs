@@ -97,7 +97,8 @@ impl Api {
         self.call(Method::PATCH, &path, Some(patch)).await.map(drop)
     }
 
-    /// Deletes the claim if it has this uid, and returns whether it did. It lingers until no pod uses it.
+    /// Deletes the claim if it has this uid, and returns whether it did. Kubernetes keeps a deleted claim
+    /// until no pod uses it.
     pub(crate) async fn delete_claim(&self, name: &str, uid: Option<&str>) -> Result<bool, Error> {
         let path = self.path("persistentvolumeclaims", name);
         let options = json!({"preconditions": {"uid": uid}});

@@ -51,7 +51,8 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
         let existing = next_pods.iter().filter_map(|name| set.pod(name));
         existing.filter(|pod| !pod.is_terminating)
     };
-    // Also restart the pods that waited for the first pod, because the kubelet's own retry takes minutes.
+    // Restart the pods with an outdated spec. Also restart those whose init container gave up (`Postponed`)
+    // because the first pod was not prepared yet: the kubelet's own retry takes minutes.
     let is_stale = |pod: &&Pod| pod.is_outdated || pod.init == InitState::Postponed;
     let stale: Vec<Pod> = pods().filter(is_stale).cloned().collect();
     if !stale.is_empty() {
@@ -77,7 +78,6 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
 mod tests {
     use super::*;
 
-    /// A rebuild that has just been recorded.
     fn started(survivor: Option<&str>) -> (StatefulSet, Rebuild, Progress) {
         let mut set = StatefulSet::healthy(3);
         for pod in &mut set.pods {

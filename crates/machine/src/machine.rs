@@ -81,7 +81,7 @@ impl Restorer {
 }
 
 impl Machine {
-    /// The state before the first entry: the default database, feature level 1.
+    /// The state before the first entry: the default database, at feature level (cluster version) 1.
     pub fn genesis() -> Self {
         let state = State {
             coordinator: CoordinatorState::genesis(),
@@ -126,8 +126,8 @@ impl Machine {
     }
 
     /// Frees up to `changes_max` compacted changes. The caller can do this at any time between entries,
-    /// because no result, digest or snapshot depends on it. Returns the finished change sets for the caller
-    /// to drop, because dropping a large one is slow.
+    /// because no result, digest or snapshot depends on it. Returns the fully processed change sets for the
+    /// caller to drop, because dropping a large one is slow.
     pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
         self.state.kv.free_compacted(changes_max)
     }
@@ -147,8 +147,8 @@ impl Machine {
         digest::state(&self.state)
     }
 
-    /// Restores a machine from the records of [`Image::snapshot_records`], and audits its rows. Nothing is
-    /// partly restored.
+    /// Restores a machine from the records of [`Image::snapshot_records`], and audits its rows. On an error,
+    /// nothing is restored.
     pub fn restore<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
         let state = read(records, Trust::Untrusted)?;
         Ok(Self { state })

@@ -80,9 +80,10 @@ impl LiveWorker {
 pub(crate) struct WorkerPool {
     /// The live workers, sorted by id.
     pub(crate) live: Vec<LiveWorker>,
-    /// The lost workers, and how many assignments each still has.
+    /// The workers whose session has ended, and how many assignments each still has.
     pub(crate) gone: Vec<(WorkerId, u64)>,
-    /// The workers that accept each kind, least utilized first. Built on first use.
+    /// For each kind of work, the indexes in `live` of the workers that accept it, least utilized first.
+    /// Built on first use.
     orders: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
 }
 

@@ -23,8 +23,8 @@ use crate::leases::LeaseMap;
 use crate::replica_stream::{Ended, ReplicaStream};
 use crate::upstream::Link;
 
-/// How long to keep the connection open after its keepalive stream closes. For two seconds after that, the
-/// replica would still expire the leases if the connection closed.
+/// How long to keep the connection open after its keepalive stream closes. If the connection closed within
+/// two seconds of the stream, the replica would still expire the stream's leases early.
 const LINGER: Duration = Duration::from_millis(2_500);
 
 struct Renewal {
@@ -63,11 +63,16 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
                     };
                     if in_flight.pop_front().is_some_and(|renewal| renewal.is_from_client) {
                         let mut response: LeaseKeepAliveResponse = grpc::decode(&response)?;
+                        // With fencing, the proxy kills its child process before that process's leases can
+                        // expire. It grants them with a shorter TTL, so this also restores the TTL that the
+                        // client requested.
                         if let Some(fence) = &client.shared.fence {
                             fence.record_keepalive(&mut response, caller);
                         }
                         let LeaseKeepAliveResponse { id, ttl, .. } = response;
                         renewed.set(id, ttl, ());
+                        // Remember the child process's leases, so that the proxy can revoke them when it
+                        // exits.
                         if let Some(leases) = &client.shared.program_leases {
                             leases.renewed(id, ttl, caller, &client.upstream.lifetime);
                         }
@@ -131,7 +136,8 @@ impl Drop for KeepAliveStream {
             if let Some(id) = release {
                 stream.send(&LeaseKeepAliveRequest { id });
                 stream.half_close();
-                // An error confirms the release. An older replica ignores the marker and ends without one.
+                // The replica confirms the release by ending the stream with an error, and `drain` then
+                // returns true. An older replica ignores the marker, and ends the stream normally.
                 if stream.drain().await {
                     return;
                 }

@@ -1,8 +1,8 @@
 //! Keeps the clients' tokens valid at every replica.
 //!
-//! Using a token extends its lifetime only at the replica that saw it, so an old token would fail after a
-//! switch. The proxy therefore exchanges each token for a new one, for as long as the client uses it or has a
-//! stream open with it.
+//! Using a token extends its lifetime only at the replica that saw it, so an old token would fail after the
+//! proxy switches to another replica. The proxy therefore exchanges each token for a new one, for as long as
+//! the client uses it or has a stream open with it.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;

@@ -138,7 +138,8 @@ impl StartOptions {
             },
         )
         .await;
-        // Only a shared peer and liveness port needs the member list; otherwise nothing receives it.
+        // The listener needs the member list only if Raft and liveness (crash detection) connections share a
+        // port. Otherwise there is no receiver, so ignore the error.
         let _ = members.send(replica.members());
         let listeners = quorate_server::Listeners { clients, http };
         let scheme = tls.scheme();

@@ -73,7 +73,6 @@ pub(crate) fn unix_s(time: DateTime) -> i64 {
     time.unix_duration().as_secs().cast_signed()
 }
 
-/// The elements of a sequence or set.
 fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     let mut reader = SliceReader::new(parent.value()).ok()?;
     let mut children = Vec::new();

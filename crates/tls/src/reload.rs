@@ -42,7 +42,6 @@ struct ReloadState {
     days_warned: Option<i64>,
 }
 
-/// An outcome of a reload that should be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A new configuration is in use, with this certificate.
@@ -112,7 +111,8 @@ impl<M: Reloadable> Reloader<M> {
             }
             Err(error) => {
                 let line = error.line();
-                // Report an error only when it occurs twice in a row: files are replaced one at a time.
+                // Files are replaced one at a time, so a single failure may be transient. Report an error
+                // only when it occurs twice in a row.
                 let repeated = state.failing.take().filter(|(before, _)| *before == line);
                 if matches!(repeated, Some((_, false))) {
                     events.push(Event::Invalid(line.clone()));

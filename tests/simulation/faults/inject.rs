@@ -18,6 +18,7 @@ const CONGESTION_ROLL: u32 = 58;
 
 impl FaultInjector {
     pub(super) fn inject_random_fault(&mut self, sim: &mut turmoil::Sim<'_>, now: Duration) {
+        // Inject nothing while all disks stall, because a power loss of all replicas follows the stall.
         let mut active = self.active.iter();
         if active.any(|(_, fault)| *fault == FaultKind::StallBeforeBlackout) {
             return;

@@ -1,6 +1,6 @@
 //! A simulated client that inserts into one collection, flushes, compacts, indexes and loads it, and creates
 //! and drops other collections. Long after the faults, the collection must be flushed, indexed and loaded,
-//! with every row counted once.
+//! with every row counted once. The `Oracle` collects the simulation's trace and invariant violations.
 
 use std::time::Duration;
 
@@ -191,7 +191,6 @@ impl Owner {
         self.client.query().load_collection(load).await.map(drop)
     }
 
-    /// Compacts one or two flushed segments into a new one.
     async fn compact(&self) -> Result<(), Error> {
         let flushed = self.segments(&[v1::SegmentState::Flushed]).await?;
         let Some(first) = flushed.first() else {
@@ -264,7 +263,7 @@ impl Owner {
         let load = self.client.query().get_load_state(request).await?;
         let load = load.progress.unwrap_or_default();
         if load.state() != v1::LoadState::Loaded {
-            return Ok(Some(format!("it is not loaded: {load:?}")));
+            return Ok(Some(format!("the collection is not loaded: {load:?}")));
         }
         let request = v1::GetIndexStatisticsRequest {
             collection: COLLECTION.to_owned(),
@@ -276,7 +275,7 @@ impl Owner {
             .iter()
             .find(|index| index.state() != v1::IndexState::Finished);
         if let Some(unbuilt) = unbuilt {
-            return Ok(Some(format!("it is not indexed: {unbuilt:?}")));
+            return Ok(Some(format!("the collection is not indexed: {unbuilt:?}")));
         }
         self.check_rows(&self.segments(&[Flushed]).await?).await?;
         Ok(None)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::error::{Error, Outcome};
 
-/// The most addresses whose errors are kept; a cluster has fewer.
+/// The most addresses whose errors are kept. A cluster has fewer replicas than this.
 const ADDRESSES_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -75,7 +75,6 @@ impl AttemptLog {
         }
     }
 
-    /// The error for a call that must not be sent again.
     pub(crate) fn unretryable_error(&self, call: &str, why: &str) -> Error {
         Error::Unavailable {
             outcome: self.outcome(),

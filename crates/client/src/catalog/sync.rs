@@ -71,16 +71,17 @@ async fn follow(topology: &Topology, state: &watch::Sender<CacheState>, mut want
     let mut driver = WatchDriver::new(topology, request, OnCompaction::Restart);
     loop {
         let (revision, can_reopen) = (driver.revision(), driver.can_reopen());
-        let advanced = tokio::select! {
+        let progress = tokio::select! {
             biased;
-            advanced = driver.advance() => advanced,
+            progress = driver.advance() => progress,
             Ok(wanted_revision) = next_wanted(&mut wanted, revision), if can_reopen => {
                 driver.reopen(wanted_revision);
                 continue;
             }
         };
-        match advanced {
+        match progress {
             Some(Ok(())) => {
+                // All changes made before the time `complete_at` have been received.
                 let (revision, complete_at) = (driver.revision(), driver.complete_at());
                 let items = driver.ready.drain(..);
                 state.send_modify(|state| state.apply(items, revision, complete_at));

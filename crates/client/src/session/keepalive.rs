@@ -63,14 +63,13 @@ impl AttemptCounter {
     }
 }
 
-/// The term and node id of the cached leader.
 fn leader_term(core: &Core) -> Option<(Term, NodeId)> {
     let leaders = core.topology.leaders();
     let leader = leaders.borrow();
     leader.as_ref().map(|leader| (leader.term, leader.node))
 }
 
-enum End {
+enum StreamEnd {
     Lost(String),
     Moved(Option<Leader>), // The leader changed.
     Fenced,                // The cluster has ended the session.
@@ -92,28 +91,28 @@ impl KeepaliveTask {
             let serving = Box::pin(self.serve_stream(&mut attached));
             let end = match router.run_attempt(&route, serving).await {
                 AttemptResult::Completed(end) => end,
-                AttemptResult::Superseded => End::Lost("the leader changed".to_owned()),
-                AttemptResult::Closed => End::Abandoned,
+                AttemptResult::Superseded => StreamEnd::Lost("the leader changed".to_owned()),
+                AttemptResult::Closed => StreamEnd::Abandoned,
             };
             match end {
-                End::Lost(why) => {
+                StreamEnd::Lost(why) => {
                     tracing::debug!(session = self.id, why, "lost the session stream");
                     router.failed(&route);
                 }
-                End::Moved(hint) => router.redirected(&route, hint, &self.core.topology),
-                End::Fenced => return self.fenced(),
-                End::Closed | End::Abandoned => return self.closed(),
+                StreamEnd::Moved(hint) => router.redirected(&route, hint, &self.core.topology),
+                StreamEnd::Fenced => return self.fenced(),
+                StreamEnd::Closed | StreamEnd::Abandoned => return self.closed(),
             }
             self.tracker.on_lost(Instant::now());
             self.publish();
-            // Keep the old stream until there is a new one. If the leader is only slow, it would treat the
-            // closed stream as the worker's death.
+            // Keep the old stream until there is a new one. If the old leader is only slow, it would take a
+            // closed stream for the worker's death and end the session.
             next = Box::pin(self.resume(&mut router, leader_term)).await;
             drop(attached);
         }
     }
 
-    async fn serve_stream(&mut self, stream: &mut Attached) -> End {
+    async fn serve_stream(&mut self, stream: &mut Attached) -> StreamEnd {
         let mut close_sent = false;
         self.resume_within = Duration::from_millis(stream.opened.resume_within_ms);
         let assignments = self.assignments.clone();
@@ -125,7 +124,7 @@ impl KeepaliveTask {
                 close_sent = true;
                 let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                 if stream.requests.try_send(close).is_err() {
-                    return End::Lost("the stream no longer accepts requests".to_owned());
+                    return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 }
             }
             let overdue = self.tracker.overdue();
@@ -139,9 +138,9 @@ impl KeepaliveTask {
                             self.publish();
                         }
                         attach_response::Kind::Closed(closed) => return match close_reason(&closed) {
-                            CloseReason::Closed => End::Closed,
-                            CloseReason::Fenced => End::Fenced,
-                            CloseReason::Moved(hint) => End::Moved(hint),
+                            CloseReason::Closed => StreamEnd::Closed,
+                            CloseReason::Fenced => StreamEnd::Fenced,
+                            CloseReason::Moved(hint) => StreamEnd::Moved(hint),
                         },
                         attach_response::Kind::Assignments(update) => if let Some(assignments) = &assignments {
                             assignments.on_assignments(update);
@@ -152,28 +151,28 @@ impl KeepaliveTask {
                         // A second `Opened` is harmless.
                         attach_response::Kind::Opened(_) => {}
                     },
-                    Ok(_) => return End::Lost("the server closed the stream".to_owned()),
+                    Ok(_) => return StreamEnd::Lost("the server closed the stream".to_owned()),
                     Err(status) => return match Failure::of(&status) {
-                        Failure::Redirected(hint) => End::Moved(hint),
-                        _ => End::Lost(crate::status_text::describe_status(&status)),
+                        Failure::Redirected(hint) => StreamEnd::Moved(hint),
+                        _ => StreamEnd::Lost(crate::status_text::describe_status(&status)),
                     },
                 },
                 close = self.control.recv(), if self.closing.is_none() => match close {
                     Some(close) => self.closing = Some(close),
-                    None => return End::Abandoned,
+                    None => return StreamEnd::Abandoned,
                 },
                 () = sleep_until(self.tracker.next_due()) => {
                     let keep_alive = request(attach_request::Kind::KeepAlive(v1::KeepAlive {}));
                     if stream.requests.try_send(keep_alive).is_err() {
-                        return End::Lost("the stream no longer accepts requests".to_owned());
+                        return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                     }
                     self.tracker.on_sent(Instant::now());
                 }
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
-                    return End::Lost("the stream no longer accepts requests".to_owned());
+                    return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 },
                 () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
-                    return End::Lost("keepalives got no response".to_owned());
+                    return StreamEnd::Lost("keepalives got no response".to_owned());
                 }
             }
         }
@@ -248,8 +247,8 @@ impl KeepaliveTask {
             };
             let fraction = entropy::random_fraction();
             let delay = match attempts.next(route.leader_version) {
-                // Spread out the reconnects only after a leader change. An unchanged leader has seen the
-                // stream break, and ends the session after a short grace period.
+                // Spread out the reconnects only after a leader change. Otherwise reconnect quickly: the
+                // leader has seen the stream break, and ends the session after a short grace period.
                 0 if !within.is_zero() && self::leader_term(&core) != leader_term => {
                     failover_delay(within, fraction)
                 }

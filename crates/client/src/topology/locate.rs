@@ -19,13 +19,13 @@ use super::state::Topology;
 
 /// A `WatchTopology` response header, `HOST:PORT=IP`, repeated for each other member that has a host name.
 const MEMBER_IP: &str = "quorate-member-ip";
-/// How long the host name is dialled before a replica is asked. A failover is over by then, so these requests
-/// do not slow it down.
+/// How long the host name is dialled before a replica is asked. A failover is over by then, so the requests
+/// for IP addresses do not slow a failover down.
 const HEAD_START: Duration = Duration::from_millis(100);
 const LOCATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Topology {
-    /// Notes from the headers of a topology stream whether the replicas report IP addresses.
+    /// Records, from the headers of a topology stream, whether the replicas report IP addresses.
     pub(super) fn on_headers(&self, headers: &MetadataMap) {
         self.reports_ips
             .fetch_or(headers.contains_key(MEMBER_IP), Ordering::Relaxed);

@@ -31,9 +31,10 @@ const CONCURRENCY_DEFAULT: usize = 16;
 /// A worker that receives assignments from the cluster.
 ///
 /// It manages the session, leader changes and the protocol in `assignment.proto`; you supply the handlers
-/// that take and release an assignment. Work continues while there is no leader. If the session is fenced,
-/// running handlers are dropped immediately. A fenced worker does not open a new session, because another
-/// process with the same name may have replaced it, and the two would keep fencing each other.
+/// that take and release an assignment. Work continues while there is no leader. If the session is fenced
+/// (the cluster has expired or replaced it), running handlers are dropped immediately. A fenced worker does
+/// not open a new session, because another process with the same name may have replaced it, and the two would
+/// keep fencing each other.
 ///
 /// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers and looks like a crash to
 /// the cluster.
@@ -231,7 +232,8 @@ impl WorkerBuilder {
     /// Sets the handler that takes an assignment: it consumes a channel, loads a segment, or builds an index
     /// and returns the result. If the assignment changes, it runs again with a higher generation and must
     /// replace the assignment in place. If the assignment is revoked while the handler runs, its future is
-    /// dropped and `on_revoke` cleans up. A handler that returns an error must clean up first.
+    /// dropped and `on_revoke` cleans up. A handler that returns an error must clean up first. The [`Fence`]
+    /// is the session's fencing token, and [`Taken`] is the handler's result.
     #[must_use]
     pub fn on_assign<F, R, T>(mut self, on_assign: F) -> Self
     where
@@ -246,7 +248,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// Sets the handler that takes a shard to lead; for shards, it replaces `on_assign`. It must load the
+    /// Sets the handler that starts leading a shard; for shards, it replaces `on_assign`. It must load the
     /// segments that the view places on this node, consume the channel from its checkpoint, and return once
     /// it can search both. The [`Shard`] handle tracks where the other segments are searched; keep it until
     /// the assignment is revoked.

@@ -109,6 +109,7 @@ fn reads_report_what_is_loaded_and_where() {
     let listed = v1::ShowLoadCollectionsRequest::default()
         .response(&image)
         .expect("a page");
+    // `partly` is set if only some of the collection's partitions are loaded.
     let names: Vec<_> = listed
         .collections
         .iter()
@@ -381,6 +382,7 @@ fn reply_converts_only_to_the_response_of_its_own_write() {
     assert_eq!((response.until_ms, response.assigned[0].segment_id), (9, 2));
     assert_eq!(v1::FlushRequest::response(assigned), None);
 
+    // `answers_max` is the number of results that the cluster caches for a client's retries.
     let registered = v1::RegisterRequest::response(Reply::ClientRegistered).unwrap();
     assert_eq!((registered.answers_max, registered.idle_ms), (1_024, 3_600_000));
 }

@@ -26,13 +26,13 @@ use crate::{deadline, status};
 /// An unchanged topology is resent this often: within the 5 s that `cluster.proto` promises, despite transit.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// How long to wait for an election to finish before notifying listeners. An election usually takes
-/// milliseconds. Telling thousands of clients first that there is no leader would delay it, and they have
-/// already seen their connection to the leader break.
+/// milliseconds. Telling thousands of clients first that there is no leader would delay the election, and
+/// they have already seen their connection to the leader break.
 const ELECTION_WAIT: Duration = Duration::from_millis(100);
 /// With more streams than this, leader updates are delayed and staggered, because sending them all at once
 /// would take CPU from the election and the first commit. Requests do not wait for the update: a client
 /// retries at another replica, which queues or redirects the request. A client can also opt out of staggering
-/// with `hurried`. With fewer streams, updates are immediate, which spares clients those retries.
+/// by setting `hurried`. With fewer streams, updates are immediate, which spares clients those retries.
 const STAGGER_ABOVE_LISTENERS: usize = 16;
 /// The average interval between staggered updates.
 const STAGGER_INTERVAL: Duration = Duration::from_micros(500);
@@ -208,7 +208,6 @@ impl TopologyWatch {
     }
 }
 
-/// The time over which updates to this many listeners are spread.
 fn stagger_window(listeners: usize) -> Duration {
     let listeners = u32::try_from(listeners).unwrap_or(u32::MAX);
     STAGGER_WINDOW_MAX.min(STAGGER_INTERVAL * listeners)

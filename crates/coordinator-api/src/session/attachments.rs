@@ -6,7 +6,8 @@
 //! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
 //! - The server did not close the connection as unresponsive. A slow worker keeps its full TTL.
 //!
-//! One task watches the state for all streams, and also passes the changes to [`super::pending_updates`].
+//! One task watches the state for all streams, and records in [`super::pending_updates`] which assignment
+//! changes each worker must be sent.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,8 +39,8 @@ const CONNECTION_END_TIMEOUT: Duration = Duration::from_millis(20);
 const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How many assignment messages are built concurrently. Each reads hundreds of records, and after a leader
-/// change all workers may need one. Without this limit, they would delay Raft's messages for seconds and
-/// cause another election.
+/// change all workers may need one. Without this limit, building them would delay Raft's messages for seconds
+/// and cause another election.
 const CONCURRENT_UPDATES_MAX: usize = 1;
 
 #[derive(Debug)]
@@ -281,6 +282,7 @@ async fn worker_left(connection: Option<Connection>) -> bool {
         return true;
     };
     let ended = timeout(CONNECTION_END_TIMEOUT, connection.ended()).await;
+    // A timeout means that only the stream was closed. `Broken` means that the client's side disconnected.
     ended.is_err() || ended == Ok(Ended::Broken)
 }
 

@@ -56,7 +56,6 @@ pub(crate) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Resul
     Ok(DataReply::Compacted)
 }
 
-/// Validates the command without reading the state.
 fn check(command: &CompleteCompaction) -> Result<(), Rejection> {
     check_count("inputs", command.inputs.len(), SEGMENTS_PER_COMMAND_MAX)?;
     check_count("outputs", command.outputs.len(), SEGMENTS_PER_COMMAND_MAX)?;
@@ -130,7 +129,7 @@ fn build_output(
     segment.add_binlogs(&output.binlogs);
     segment.state = SegmentState::Flushed;
     segment.compacted_from = input_ids(command);
-    // Use the inputs' lowest checkpoint, because an input may lack the deletes that came after its own.
+    // Use the inputs' lowest checkpoint, because an input may lack the deletes made after its checkpoint.
     segment.checkpoint = inputs.iter().map(|input| input.checkpoint).min().unwrap_or(0);
     Ok(segment)
 }

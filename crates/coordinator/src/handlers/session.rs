@@ -1,4 +1,5 @@
-//! Opens, closes and expires worker sessions.
+//! Opens, closes and expires worker sessions. From feature level (cluster version) `WORK` on, a session also
+//! has a worker id, `work_as`, under which it receives assignments.
 
 use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::check_address;
@@ -46,8 +47,8 @@ fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id
-/// (`work_as`), and with it the assignments.
+/// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id,
+/// and with it the assignments.
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check()?;
@@ -111,7 +112,7 @@ pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, 
 }
 
 /// Removes the session of a lease, if there is one. The caller deletes the lease. The worker's assignments
-/// are reclaimed later.
+/// are taken back and reassigned later.
 pub(crate) fn end(txn: &mut Txn<'_>, id: LeaseId) {
     if let Some(worker) = remove(txn, id).and_then(|session| session.work_as) {
         work::worker::leave(txn, worker);
@@ -127,7 +128,8 @@ fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
 }
 
 /// A step of the upgrade job for sessions that predate work assignment: gives the first session after id
-/// `after` a worker id (`work_as`), unless it is a proxy's. Returns its id, or `None` at the end.
+/// `after` a worker id (`work_as`), unless it is a proxy's. Returns the session id, or `None` if no session
+/// is left.
 pub(crate) fn enroll_next_worker(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let after = SESSIONS.key(LeaseId(after));
     let (_, mut session) = SESSIONS.scan(txn, SESSIONS.start(), Some(&after)).next()?;

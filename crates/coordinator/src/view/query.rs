@@ -1,4 +1,5 @@
-//! Reads of loaded collections and resource groups.
+//! Read-only queries about loaded collections and resource groups. A *load* records that a collection is
+//! loaded on query nodes, and a *replica* is one in-memory copy of it, as in Milvus.
 
 use quorate_state::{Page, PageRequest};
 
@@ -116,15 +117,15 @@ impl CoordinatorState {
         query::view::find(&self.metadata.rows, collection, QueryReplicaId(replica), segment)
     }
 
-    /// The segments of a shard whose rows still come through its channel.
+    /// The segments of a shard that are not flushed yet, so that their rows still come from its channel.
     pub fn open_shard_segments(&self, shard: Work) -> impl Iterator<Item = ShardSegment> + use<'_> {
         let (collection, _, shard) = shard.parts();
         query::view::open(&self.metadata.rows, collection, shard as u32)
     }
 
     /// The flushed segments of a shard in id order, after `after`. Scans the segments of the whole
-    /// collection, and yields `None` for those of another shard or not searched, so that the caller can stop
-    /// at any point.
+    /// collection, and yields `None` for a segment that is in another shard or is not searched, so that the
+    /// caller can limit how many segments one call scans.
     pub fn flushed_shard_segments(
         &self,
         shard: Work,

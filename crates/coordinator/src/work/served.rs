@@ -1,4 +1,6 @@
-//! Finds the workers that currently serve an item, from their confirmations and their live sessions.
+//! Finds the workers that currently serve a work item, such as a segment or a channel. An assignment's
+//! `held_epoch` is the session epoch in which its worker confirmed it, or 0. `Work::parts` splits an item
+//! into its collection, replica, and segment or shard.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +82,7 @@ pub(crate) fn replica_at(
         })
 }
 
-/// The segments that a replica serves or is releasing, after `after`.
+/// The segments with ids above `after` that a replica serves or is releasing.
 pub(crate) fn segments<R: Rows>(
     rows: &R,
     collection: CollectionId,

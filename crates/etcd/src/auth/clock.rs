@@ -22,7 +22,6 @@ const SAMPLE_VALID_FOR: Duration = Duration::from_secs(10);
 /// The minimum interval between samples, because each sample costs a log entry.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
-/// The local wall clock, and the latest sample of the leader's clock.
 pub(super) struct TokenClock {
     wall: Arc<dyn Clock>,
     sample: Mutex<Option<Sample>>,

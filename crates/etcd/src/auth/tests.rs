@@ -419,7 +419,7 @@ async fn a_stale_or_malformed_token_is_rejected_even_without_a_leader() {
     assert_eq!(
         error_of(kv.put(with_token("00", put_request("a", "1"))).await),
         failure(Code::Unauthenticated, "etcdserver: invalid auth token"),
-        "the local rejection stands without a newer state"
+        "the token is rejected from the local state when no linearizable read is possible"
     );
 }
 

@@ -39,11 +39,10 @@ enum Watching {
     Nothing,
     /// There is no leader, so the watch covers all candidate keys, to see the first one appear.
     Queue(WatchResponses),
-    /// The watch covers the leader's key.
     Leader(WatchResponses),
 }
 
-/// Streams the values of the leaders of `queue` until the stream is dropped.
+/// Streams the values of an election's leaders. `queue` is the election's range of candidate keys.
 pub(super) fn responses<R: ReplicaApi>(
     queues: Arc<WaitQueues<R>>,
     metadata: MetadataMap,
@@ -61,7 +60,6 @@ pub(super) fn responses<R: ReplicaApi>(
     stream::unfold(Some(observer), |observer| async move {
         let mut observer = observer?;
         let response = observer.next().await;
-        // An error ends the stream.
         let observer = response.is_ok().then_some(observer);
         Some((response, observer))
     })
@@ -157,8 +155,8 @@ impl<R: ReplicaApi> Observer<R> {
             None => return Err(error::stopped()),
         };
         if response.canceled && response.created {
-            // Either permission was denied or there are too many watches. This read returns the auth error if
-            // it was the permission.
+            // The watch was rejected, either for lack of permission or because there are too many watches. In
+            // the first case this read fails too, and returns the auth error.
             self.queues.range(&self.metadata, self.queue.first()).await?;
             return Err(error::too_many_requests());
         }

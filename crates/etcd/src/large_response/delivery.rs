@@ -1,7 +1,7 @@
 //! Passes the chunks of a response to the connection as fast as the client reads them.
 //!
-//! The connection does not poll a response whose client has stopped reading. So a task holds the key-value
-//! pairs and their reserved share of the memory budget, and drops both when the client is too slow.
+//! The connection does not poll a response whose client has stopped reading. So a separate task holds the
+//! key-value pairs and their reserved share of the memory budget, and drops both when the client is too slow.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -53,7 +53,8 @@ async fn deliver<T>(
     sender: mpsc::Sender<Option<T>>,
 ) -> Option<()> {
     let mut last_read = Instant::now();
-    // The client is too slow after `due`. Each chunk read postpones it by `bytes / minimum rate` seconds.
+    // After `due`, the client is too slow if other responses wait for memory. Each chunk that it reads
+    // postpones `due` by `bytes / minimum rate` seconds.
     let mut due = last_read + RESPONSE_LAG_MAX;
     loop {
         let slot = timeout(CHECK_EVERY, sender.reserve()).await;

@@ -6,7 +6,8 @@
 //! control slows the client down.
 //!
 //! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::require_leader`]),
-//! even if it is idle. A stream of etcd's Go client ends sooner ([`crate::gate`]).
+//! even if it is idle. For etcd's Go client, the [`crate::gate`] ends the stream sooner, as soon as this
+//! replica is cut off from the leader, so that the client moves to another replica.
 //!
 //! If leases are revoked early on disconnect, `tracked` records which leases the connection renews.
 
@@ -31,10 +32,9 @@ use crate::{deadline, error, require_leader};
 
 pub(crate) type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
-/// Authorises and performs the renewals of one stream.
 pub(super) struct Renewer<R> {
     pub(super) replica: R,
-    pub(super) guard: Guard,
+    pub(super) guard: Guard, // Checks permissions.
     pub(super) credentials: Credentials,
     /// The client sent `hasleader`.
     pub(super) requires_leader: bool,
@@ -95,7 +95,6 @@ where
             }
             _ => {}
         }
-        // An error ends the stream.
         let state = response
             .is_ok()
             .then_some((responses, shutdown, leader_lost, rejection, tracked));

@@ -15,7 +15,7 @@ fn keys(key: &str, range_end: &str) -> Keys {
     Keys::parse(key.as_bytes(), range_end.as_bytes()).unwrap()
 }
 
-/// A stream with watches on these keys.
+/// Opens a `Feed`, the hub's handle for one watch stream, with watches on these keys.
 fn feed(hub: &Arc<Hub>, watched: &[(&str, &str)]) -> Feed {
     let mut feed = hub.open().expect("the stream limit is not reached");
     for (key, range_end) in watched {
@@ -26,7 +26,7 @@ fn feed(hub: &Arc<Hub>, watched: &[(&str, &str)]) -> Feed {
 }
 
 /// Drains the inbox. Returns its revisions, and the first missed revision if there is a gap.
-fn read(feed: &Feed) -> (Vec<u64>, Option<u64>) {
+fn drain_inbox(feed: &Feed) -> (Vec<u64>, Option<u64>) {
     let (mut revisions, mut gap_from) = (Vec::new(), None);
     while let Some(update) = feed.inbox().recv().now_or_never() {
         match update {
@@ -47,9 +47,9 @@ async fn each_stream_receives_only_matching_changes() {
     replica.put(&[("a", "1"), ("b", "1"), ("c", "1"), ("x", "1")]);
     let next = hub.distribute_from(Some(next), &replica.image()).await;
     assert_eq!((next, first.distributed()), (Revision(6), Revision(5)));
-    assert_eq!(read(&first), (vec![2, 3, 4, 5], None));
-    assert_eq!(read(&second), (vec![2], None));
-    assert_eq!(read(&third), (vec![5], None));
+    assert_eq!(drain_inbox(&first), (vec![2, 3, 4, 5], None));
+    assert_eq!(drain_inbox(&second), (vec![2], None));
+    assert_eq!(drain_inbox(&third), (vec![5], None));
 }
 
 #[tokio::test]
@@ -69,8 +69,8 @@ async fn a_large_change_set_is_delivered_once() {
         ..KvTxn::default()
     })]);
     hub.distribute_from(Some(next), &replica.image()).await;
-    assert_eq!(read(&everything), (vec![2], None));
-    assert_eq!(read(&last), (vec![2], None));
+    assert_eq!(drain_inbox(&everything), (vec![2], None));
+    assert_eq!(drain_inbox(&last), (vec![2], None));
 }
 
 #[tokio::test]
@@ -82,9 +82,10 @@ async fn a_stream_opened_before_the_hub_starts_is_told_that_it_missed_changes() 
     let late = feed(&hub, &[("a", "")]);
     replica.put(&[("a", "2")]);
     hub.distribute_from(Some(next), &replica.image()).await;
-    // The early stream gets only a gap from revision 0, so its watches read everything from the history.
-    assert_eq!(read(&early), (vec![], Some(0)));
-    assert_eq!(read(&late), (vec![3], None));
+    // The early stream gets only a gap from revision 0, so its watches read everything from the
+    // history.
+    assert_eq!(drain_inbox(&early), (vec![], Some(0)));
+    assert_eq!(drain_inbox(&late), (vec![3], None));
 }
 
 #[tokio::test]
@@ -95,12 +96,12 @@ async fn a_compaction_causes_a_gap_only_after_a_snapshot_restore() {
     replica.put(&[("a", "1"), ("a", "2")]);
     replica.compact(3);
     let next = hub.distribute_from(Some(next), &replica.image()).await;
-    assert_eq!(read(&feed), (vec![2, 3], None));
+    assert_eq!(drain_inbox(&feed), (vec![2, 3], None));
     // A state that is restored from a snapshot lacks the compacted changes.
     replica.put(&[("a", "3"), ("a", "4")]);
     replica.compact(5);
     let next = hub.distribute_from(Some(next), &replica.restored().image()).await;
-    assert_eq!((next, read(&feed)), (Revision(6), (vec![], Some(4))));
+    assert_eq!((next, drain_inbox(&feed)), (Revision(6), (vec![], Some(4))));
 }
 
 #[tokio::test]

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
-    /// The range ends before this key.
     Before(Bytes),
     Unbounded,
 }
@@ -62,7 +61,6 @@ impl Ranges {
         Self(merged)
     }
 
-    /// The end of the range that contains `key`.
     fn end_of_range_containing(&self, key: &[u8]) -> Option<&End> {
         let next_index = self.0.partition_point(|(first, _)| first[..] <= *key);
         let (_, end) = self.0.get(next_index.checked_sub(1)?)?;

@@ -1,4 +1,4 @@
-//! The public types that describe who leads and how the leader changed.
+//! The public types that describe the leader, a replica's role, and leader changes.
 
 use std::time::Duration;
 

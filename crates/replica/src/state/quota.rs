@@ -1,4 +1,4 @@
-//! Tracks the memory of etcd keys against the quota, and warns before it is reached.
+//! Tracks the memory of etcd keys against the quota, and warns before the quota is reached.
 //!
 //! The quota is checked before a write is proposed. An entry in the log is always applied, so that replicas
 //! with different quotas keep the same state.
@@ -43,7 +43,6 @@ enum Usage {
     Full,
 }
 
-/// The current [`KvSpace`], updated as entries are applied.
 pub(crate) struct QuotaGauge {
     taken_bytes: AtomicU64,
     quota_bytes: u64,

@@ -1,5 +1,5 @@
-//! The two ways in which a keyspace stores rows: shared, for rows that are often returned to clients, and
-//! packed, for rows that are numerous.
+//! The two ways in which a keyspace stores rows: shared (below), for rows that are often returned to clients,
+//! and packed (in another module), for rows that are numerous. Both implement [`RowStorage`].
 //!
 //! [`super::Keyspace`] adds revisions and history.
 

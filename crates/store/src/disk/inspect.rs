@@ -1,4 +1,5 @@
-//! Checks the whole log before raft-log opens it, and rejects damage that raft-log would truncate or miss.
+//! Checks the whole log before the `raft-log` crate opens it, and rejects damage that raft-log would truncate
+//! or miss.
 //!
 //! If the last chunk ends within a record, raft-log assumes an unfinished write and truncates it. If that
 //! chunk lacks a complete first record, raft-log deletes it. After a crash this is correct, because the
@@ -231,7 +232,6 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), 
 }
 
 impl Unfinished {
-    /// Truncates the unfinished write, durably.
     pub(super) fn truncate(&self) -> io::Result<()> {
         let file = fs::OpenOptions::new().write(true).open(&self.path)?;
         file.set_len(self.offset)?;

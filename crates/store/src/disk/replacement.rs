@@ -23,7 +23,8 @@ use crate::identity::IdentityFile;
 pub(super) const UNFINISHED: &str = "next.tmp";
 pub(super) const NEXT: &str = "next";
 pub(super) const REPLACED_PREFIX: &str = "before-";
-/// The top-level entries of a data directory. `IDENTITY` names the `before-*` directory, so it moves last.
+/// The top-level entries of a data directory. `IDENTITY` moves last, because a resumed move reads the name of
+/// the `before-*` directory from `next/IDENTITY`. `facts.sled` is the metadata database.
 pub(super) const PARTS: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
 
 /// Creates and locks the directory, completes any interrupted replacement, and creates the subdirectories.

@@ -171,7 +171,7 @@ pub(crate) struct FrameReader<R> {
     records: u64,
     format: u16,
     meta: SnapshotMeta,
-    /// The expected trailer of the bytes read so far, if the file may have one.
+    /// Computes the trailer (the checksum that etcd's tools append to a backup), if the file may have one.
     trailer: Option<Box<Trailer>>,
 }
 

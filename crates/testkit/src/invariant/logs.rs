@@ -247,7 +247,7 @@ mod tests {
                 ),
             }
             let again = observe(&mut logs, seen[seen.len() - 1]);
-            assert!(again.is_empty(), "{name}: reported once");
+            assert!(again.is_empty(), "{name}: a violation is reported only once");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Creates a network namespace per host and a "hub" for the bridge and the test, and injects faults.
+//! Creates a network namespace for each host, and a "hub" namespace for the bridge and the test. Injects
+//! network faults between them.
 
 use std::fs::File;
 use std::net::Ipv4Addr;

@@ -12,11 +12,11 @@ use crate::convert::read::reads;
 use crate::convert::{Malformed, count, page};
 
 reads! {
-    self, image; // Names the request and the read-only view of the state for the entries below.
+    self, image; // Names the request and the read-only view of the state for the handlers below.
 
     GetFlushStateRequest -> GetFlushStateResponse {
         check count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX);
-        check identifies_a_flush(self);
+        check check_flush_target(self);
         let collection = (self.collection_id != 0).then_some(CollectionId(self.collection_id));
         let segments = self.segment_ids.iter().copied().map(SegmentId).collect::<Vec<_>>();
         respond { flushed: image.is_flushed(collection, &segments, SegmentId(self.until_segment_id))? }
@@ -82,7 +82,7 @@ reads! {
     }
 }
 
-fn identifies_a_flush(request: &v1::GetFlushStateRequest) -> Result<(), Malformed> {
+fn check_flush_target(request: &v1::GetFlushStateRequest) -> Result<(), Malformed> {
     if request.collection_id == 0 && !request.segment_ids.is_empty() {
         let why = "is 0; give the id of the collection that the segments belong to";
         return Err(Malformed::new("collection_id", why));

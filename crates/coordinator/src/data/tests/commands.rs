@@ -1,6 +1,7 @@
 //! Tests single segment commands. A case has a name, setup commands, the command and the expected outcome.
 //! `setup()` creates collection 2 with two shards and segments of 8,192 rows, and a data node (session 4)
-//! that is assigned shard 0. `A` and `B` are the segment ids 5 and 6.
+//! that is assigned shard 0. `A` and `B` are the segment ids 5 and 6. `report` takes a segment, a checkpoint,
+//! binlogs and a new state; `gone` lists the reported segments that the shard does not have.
 
 use super::*;
 use crate::fixture::check_with_assignments as check;
@@ -222,6 +223,7 @@ fn only_the_channel_holder_can_report_on_its_segments() {
 
 #[test]
 fn compaction_replaces_inputs_with_outputs() {
+    // `compact` takes its inputs as (segment, version), and its outputs as (segment, rows).
     let (x, y) = (SegmentId(7), SegmentId(8));
     let cases: Vec<(&str, Command, &str)> = vec![
         (

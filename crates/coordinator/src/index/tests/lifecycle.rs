@@ -1,4 +1,5 @@
-//! A property test: after any sequence of events, every segment is eventually indexed.
+//! A property test: after any sequence of events, every segment is eventually indexed. `Scenario::log` is the
+//! test's state machine, and a *job* is background work that advances one step per command.
 
 use proptest::prelude::*;
 use quorate_state::PageRequest;

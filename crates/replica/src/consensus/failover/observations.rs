@@ -46,8 +46,8 @@ struct State {
 }
 
 impl Observations {
-    /// `no_votes_for` is one lease period if the replica may have granted a lease before it restarted, and
-    /// otherwise zero.
+    /// `no_votes_for` is the length of a leader lease (a follower's promise not to vote for another node) if
+    /// the replica may have made that promise before it restarted, and otherwise zero.
     pub(crate) fn new(peer_table: Arc<PeerTable>, no_votes_for: Duration) -> Arc<Self> {
         let no_votes_until = Instant::now() + no_votes_for;
         Arc::new(Self {
@@ -126,8 +126,8 @@ impl Observations {
         self.state().last_crashed
     }
 
-    /// Sets the leader that the failure detector suspects. Subscribers wake at every call with a suspect, to
-    /// renew reports.
+    /// Sets the leader that the failure detector suspects. Every call with a suspect wakes the subscribers,
+    /// so that they report the silent leader to the peers again.
     pub(crate) fn set_silent(&self, suspect: Option<LeaderTerm>) {
         self.state().silent = suspect;
         if suspect.is_some() {
@@ -140,9 +140,9 @@ impl Observations {
     }
 
     /// Records that this replica reported the leader as silent. Others may start an election on that report,
-    /// so until `until` this replica votes without regard to the lease and delays the leader's appends, even
-    /// if the leader responds again. Otherwise it could reject the candidate, whose higher term would depose
-    /// the leader with no successor.
+    /// so until `until` this replica votes without regard to the leader lease and delays the leader's
+    /// appends, even if the leader responds again. Otherwise it could reject the candidate, whose higher term
+    /// would depose the leader with no successor.
     pub(crate) fn record_silence_report(&self, leader_term: LeaderTerm, until: Instant) {
         self.state().reported_silent = Some((leader_term, until));
         self.version.send_modify(|version| *version += 1);
@@ -169,11 +169,12 @@ impl Observations {
         })
     }
 
+    /// Whether the liveness (crash detection) connection to `node` is up.
     pub(crate) fn is_linked(&self, node: NodeId) -> bool {
         self.peer_table.peer(node).linked.is_some()
     }
 
-    /// The process that leads in `leader_term`, if it has sent an append and no newer leader has.
+    /// The process id (boot) of the leader of `leader_term`, if the newest appends came from that leader.
     pub(crate) fn boot_of(&self, leader_term: LeaderTerm) -> Option<BootId> {
         self.state()
             .leader_boot

@@ -1,8 +1,8 @@
-//! Measures the round trip to the other replicas at startup, before there is a link to any of them.
+//! Measures the round trip to the other replicas at startup, before there is a connection to any of them.
 //!
 //! A host responds to a dial within one round trip even if nothing listens, so replicas that start together
-//! can measure too. A host that does not respond within [`DIAL_TIMEOUT`] is not counted; the status warns if
-//! it later proves too far away.
+//! can measure too. A host that does not respond within [`DIAL_TIMEOUT`] is not counted; the replica's status
+//! shows a warning if that host's round trip later turns out to be too long.
 
 use std::io;
 use std::time::Duration;

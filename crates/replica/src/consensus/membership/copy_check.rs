@@ -1,9 +1,9 @@
 //! Detects that this replica's data directory is a copy: another process has its identity, or it was rolled
 //! back.
 //!
-//! Either would break Raft, because the replica could vote twice or without entries that it has acknowledged.
-//! Only its peers can detect this. A replica asks them before it starts Raft, and then once a second, in case
-//! they were unreachable at startup.
+//! Either would break Raft, because the replica could vote twice in a term, or vote after losing entries that
+//! it has acknowledged. Only its peers can detect this. A replica asks them before it starts Raft, and then
+//! once a second, in case they were unreachable at startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use crate::consensus::transport::wire;
 
 /// The pause between two rounds of requests, and their timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// After this uptime, another process that peers see as live cannot be this replica's previous run. The
-/// margin allows for clock drift.
+/// Peers consider a process live for [`LIVE_FOR`] after its last response. So after this uptime, another live
+/// process cannot be this replica's previous run. The margin allows for clock drift.
 const PREDECESSOR_GONE_AFTER: Duration = LIVE_FOR.saturating_mul(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -70,7 +70,8 @@ pub(crate) struct CopyCheck {
 }
 
 impl CopyCheck {
-    /// Evaluates the peers' `records`, which were requested at `requested` or later.
+    /// Evaluates what the peers know about each member: its live process (`live_boot`) and its last synced
+    /// entry (`stored_index`). The `records` were requested at `requested` or later.
     pub(crate) fn evaluate(&self, records: &[MemberRecord], requested: Instant) -> Finding {
         for record in records {
             self.peer_table
@@ -92,9 +93,9 @@ impl CopyCheck {
             .map_or(Finding::NoCopy, Finding::Copy)
     }
 
-    /// Checks that the log includes `stored_index`, the last entry that a peer knows this replica has synced.
+    /// Checks that the log includes `stored_index`, which a peer knows that this replica has synced.
     pub(crate) fn rolled_back(&self, stored_index: Index) -> Option<Copied> {
-        // A received snapshot is stored before the log is moved up to it.
+        // The snapshot counts too, because a received snapshot is stored before the log is advanced to it.
         let snapshot = self.store.snapshot().and_then(|snapshot| snapshot.meta.last);
         let ends = [self.store.log_state().last, snapshot].into_iter().flatten();
         let log_end = ends.map(|position| position.index).max().unwrap_or(Index(0));
@@ -148,8 +149,9 @@ impl CopyCheckTask {
         }
     }
 
-    /// Records the stored indexes whenever a liveness link changes. A link breaks when its member stops, so
-    /// the leader has that member's final index by the time the member restarts.
+    /// Records the stored indexes whenever a liveness (crash detection) connection changes. That connection
+    /// breaks when its member stops, so the leader has that member's final index by the time the member
+    /// restarts.
     async fn record_on_link_changes(&self) {
         let mut links = self.check.peer_table.subscribe();
         while links.changed().await.is_ok() {

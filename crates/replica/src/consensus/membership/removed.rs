@@ -2,7 +2,7 @@
 //!
 //! The leader stops replicating to a member as it removes it, so the member rarely sees that entry. A replica
 //! that has not heard a leader for a while therefore asks the members it knows. A later committed membership
-//! without it is final, because node ids are never reused.
+//! without this replica proves the removal, because node ids are never reused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,16 +93,17 @@ struct KnownMembership {
 }
 
 impl KnownMembership {
-    /// One confirmation of the removal is enough. A replica that may have just joined needs one from every
-    /// peer: its admission is committed, so at least one of them has it.
+    /// One confirmation of the removal is enough. A replica that may have just joined needs a confirmation
+    /// from every peer, because a lagging peer may not know of the admission yet. The admission is committed,
+    /// so at least one peer knows of it.
     fn is_proven(&self, confirmations: usize, others: usize) -> bool {
         confirmations > 0 && (self.had_me || confirmations == others)
     }
 }
 
-/// The newest membership that certainly included `me`. An uncommitted one counts only if no committed one
-/// does: a leader that was cut off may have entries that the cluster has replaced, at indexes beyond the one
-/// that removed it.
+/// The newest membership that certainly included `me`. The committed membership is preferred: a leader that
+/// was cut off may have an uncommitted membership at a higher index than the entry that removed it, and would
+/// then never accept that entry as evidence.
 fn member_since(me: NodeId, committed: &StoredMembership, newest: &StoredMembership) -> KnownMembership {
     let has_me = |known: &StoredMembership| known.membership().get_node(&me).is_some();
     let known = if has_me(committed) { committed } else { newest };
@@ -226,12 +227,12 @@ mod tests {
         let cases = [
             ("a later membership without us", without_us.clone(), true),
             (
-                "not committed",
+                "an uncommitted membership",
                 changed(|response| response.members_committed = false),
                 false,
             ),
             (
-                "no later than ours",
+                "a membership no newer than ours",
                 changed(|response| response.members_index = 7),
                 false,
             ),

@@ -35,6 +35,7 @@ pub(crate) struct PeerIdentity {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What a peer knows about a member. It is used to detect copied data directories.
 pub(crate) struct MemberRecord {
     pub(crate) node: NodeId,
     /// The last committed entry that the member is known to have synced.
@@ -100,11 +101,12 @@ pub(crate) async fn identify_peer(
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Joining {
-    /// The applicant is now a learner with this id.
+    /// The joining replica is now a learner with this id.
     Joined(NodeId),
     /// The leader is at this peer address; empty when the asked replica knows none.
     Leader(String),
     Refused(String),
+    /// The request set `must_be_added`, and no operator has added this replica with `member add`.
     NotAdded,
 }
 

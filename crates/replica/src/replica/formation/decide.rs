@@ -1,5 +1,6 @@
-//! Decides from its peers' responses whether a replica without a log waits, forms a cluster or joins one. No
-//! I/O.
+//! Decides from its peers' responses whether a replica without a log waits, forms a cluster or joins one. It
+//! does no I/O. An *incarnation* is the random id of a data directory, and `listed` is the configured replica
+//! list.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +24,11 @@ pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<D
     Ok(directory)
 }
 
-/// Whether a replica called `name` may use a directory that was created under another name. `members` are
-/// those stored in it.
+/// Whether a replica called `name` may use a directory that was created under another name. `members` is the
+/// membership stored in that directory.
 ///
-/// It may not if the list still has the old name, or if the directory holds a cluster of one and the list has
-/// several replicas, unless the stored membership already has the new name.
+/// It may if the stored membership already has the new name. Otherwise the old name must be gone from the
+/// list, and the directory of a single-member cluster must not be used with a list of several replicas.
 pub(super) fn may_rename(
     name: &MemberName,
     directory: &Directory,
@@ -48,7 +49,6 @@ pub(crate) struct Placement {
     pub(crate) initial: Option<BTreeMap<NodeId, Member>>,
 }
 
-/// What a replica without a log does next.
 #[derive(Debug)]
 pub(super) enum Decision {
     Placement(Placement),
@@ -61,7 +61,7 @@ pub(super) struct Me<'a> {
     pub(super) incarnation: Incarnation,
     /// The replica only joins a cluster, and never forms one.
     pub(super) joins: bool,
-    /// Its saved identity, if it stopped between saving that and writing its first log entry.
+    /// The saved identity, if the replica stopped after saving it and before writing its first log entry.
     pub(super) directory: Option<&'a Directory>,
 }
 
@@ -207,8 +207,8 @@ fn follow_existing(
             .find(|member| member.name == *me && member.incarnation == incarnation)
             .map(|member| member.node)
     };
-    // All founders compute the same members, and must start before anything can be committed. A later member
-    // counts only once its admission is committed.
+    // Trust the initial membership (index 0) even if it is uncommitted: all founders compute the same one,
+    // and nothing can be committed until they start. Trust a later membership only once it is committed.
     let known = in_cluster()
         .filter(|(_, _, response)| response.members_committed || response.members_index == 0)
         .find_map(|(_, _, response)| Some((ours(response)?, initial_members(response, incarnation))));
@@ -230,7 +230,7 @@ fn follow_existing(
 
 /// The cluster id that all founders compute: a hash of their names and incarnations.
 ///
-/// Incarnations are the random ids of data directories, so two clusters never share an id by accident.
+/// Incarnations are random, so two clusters never share an id by accident.
 fn cluster_id(members: &BTreeMap<NodeId, Member>) -> ClusterId {
     let mut hash = Xxh3::new();
     for member in members.values() {

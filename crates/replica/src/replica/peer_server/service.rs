@@ -1,4 +1,5 @@
-//! The gRPC service for peers. `Formation` bootstraps the replica, and then provides its running `Group`.
+//! The gRPC service for peers. `formation` bootstraps the replica, and then provides its `group`: the
+//! components that run once it is a cluster member.
 //!
 //! A call is accepted only if its cluster, node ids and data directory match what this replica knows.
 
@@ -41,6 +42,7 @@ impl PeerService {
         group.ok_or_else(|| Status::unavailable("this replica is not part of a cluster yet"))
     }
 
+    /// Checks the caller's identity, and that neither side runs on a copy of a member's data directory.
     fn admit<T>(&self, request: &Request<T>) -> Result<(&Consensus, Caller), Status> {
         self.formation.note_call(request.metadata());
         let group = self.group()?;
@@ -53,10 +55,12 @@ impl PeerService {
     }
 
     async fn admit_candidate(&self, request: &Request<wire::VoteRequest>) -> Result<&Consensus, Status> {
-        // Record the call, which proves this replica's address, before the wait below may be cancelled.
+        // A restarting replica treats a peer's call as evidence that it is at its registered address, and so
+        // is not a copy. Record the call first, because the caller may cancel during the wait below.
         self.formation.note_call(request.metadata());
         self.formation.delay_early_vote_request().await;
         let (consensus, caller) = self.admit(request)?;
+        // A candidate that has lost entries that it once acknowledged must not get a vote.
         consensus.reject_rolled_back(caller.from, request.get_ref())?;
         Ok(consensus)
     }
@@ -165,6 +169,7 @@ impl Peer for PeerService {
             must_be_added,
         } = request.into_inner();
         let mut applicant = Applicant::new(convert::from_applicant(applicant)?);
+        // If this is set, the joining replica is admitted only after an operator's `member add`.
         applicant.must_be_added = must_be_added;
         let group = self.group()?;
         if cluster_id != group.identity.cluster.to_bytes()[..] {
@@ -176,7 +181,7 @@ impl Peer for PeerService {
         use wire::join_response::Result as Joined;
         let result = match group.members.admit(applicant).await {
             Ok(node) => {
-                // Remember the source address: the new member dials no peer until it has the membership.
+                // The new member dials no peer until it has the membership, so record its IP address now.
                 if let Some(source) = source {
                     group.consensus.peer_table.locations.hint(node, source.ip());
                 }
@@ -310,6 +315,7 @@ impl Peer for PeerService {
         self.serve_stream(request, streams::saved_vote)
     }
 
+    /// Serves the lease renewals and time-to-live requests that a follower forwards for its clients.
     async fn ask_leases(
         &self,
         request: Request<Streaming<wire::AskLeasesRequest>>,
@@ -317,6 +323,8 @@ impl Peer for PeerService {
         self.serve_stream(request, streams::ask_leases)
     }
 
+    /// Tells a new leader how long each lease went unrenewed while this replica led the given term. Those
+    /// times are final only after this replica has stepped down.
     async fn idle_leases(
         &self,
         request: Request<wire::IdleLeasesRequest>,
@@ -337,6 +345,7 @@ impl Peer for PeerService {
         Ok(Response::new(member_messages::to_changed(changed)))
     }
 
+    /// Updates the caller's name and addresses in the membership.
     async fn publish_member(
         &self,
         request: Request<wire::Member>,
@@ -353,6 +362,7 @@ impl Peer for PeerService {
         )))
     }
 
+    /// Returns this replica's status and recent history, for the caller's web console.
     async fn report(
         &self,
         request: Request<wire::ReportRequest>,

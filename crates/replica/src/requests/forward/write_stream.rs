@@ -193,7 +193,6 @@ impl<T> InFlight<T> {
         });
     }
 
-    /// Removes and returns the write at `position`, if it is still waiting.
     fn take(&mut self, position: usize) -> Option<T> {
         let after = self.messages.partition_point(|message| message.first <= position);
         let at = after.checked_sub(1)?;

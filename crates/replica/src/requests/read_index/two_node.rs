@@ -4,9 +4,10 @@
 //! returns its commit index ([`TwoNodeReadIndex::read_index`]), and the follower then checks that its own
 //! vote is still for that leader ([`Conditional::check`]).
 //!
-//! Neither node had voted for another candidate at some point after the read arrived. A new leader needs one
-//! of these two votes, so it had committed nothing before the read. No clock is involved. In larger clusters,
-//! and until the leader has committed an entry of its own term, the leader uses [`super::barrier`] instead.
+//! Neither node had voted for another candidate at some point after the read arrived. A new leader needs the
+//! vote of one of the two, so no new leader can have committed anything before the read. No clock is
+//! involved. In larger clusters, and until the leader has committed an entry of its own term, the leader uses
+//! [`super::barrier`] instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -44,7 +45,7 @@ impl TwoNodeReadIndex {
         })
     }
 
-    /// The read index for `follower`, or `None` if the leader must use a full read barrier.
+    /// The read index for `follower`, or `None` if the leader must use an ordinary ReadIndex round.
     pub(crate) async fn read_index(&self, follower: NodeId) -> Option<Conditional<Index>> {
         let last = last_of_voted_term(self.store.log_state());
         let Position { term, leader, index } =

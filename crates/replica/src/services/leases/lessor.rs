@@ -40,7 +40,6 @@ use crate::state::watch::Cancelled;
 /// The limit on leases that one command expires. Any others follow in the next command.
 const EXPIRIES_PER_COMMAND: usize = 1_024;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after an expiry that failed with a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
 const JITTER: f64 = 0.1;

@@ -1,8 +1,8 @@
 //! Applies membership changes on the leader, one at a time.
 //!
-//! It also completes a joint change that an earlier leader began, and replaces a voter with the learner of
-//! the same name once that has caught up. A change that is not committed within [`CHANGE_TIMEOUT`] has an
-//! unknown outcome.
+//! It also completes a joint change that an earlier leader began, and replaces a voter that lost its data
+//! directory with the learner of the same name, once the learner has caught up. A change that is not
+//! committed within [`CHANGE_TIMEOUT`] has an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,12 +46,12 @@ enum Request {
 pub(crate) struct MemberManager(mpsc::Sender<Request>);
 
 impl MemberManager {
-    /// Adds the applicant as a learner, and returns its node id once that is committed.
+    /// Adds a joining replica as a learner, and returns its node id once the change is committed.
     pub(crate) async fn admit(&self, applicant: Applicant) -> Result<NodeId, JoinError> {
         self.call(|done| Request::Admit(applicant, done)).await
     }
 
-    /// Changes voters and members, and returns once that is committed.
+    /// Changes voters and members, and returns once the change is committed.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<(), MemberError> {
         self.call(|done| Request::Change(change, done)).await
     }
@@ -128,6 +128,7 @@ impl MemberManagerTask {
             Admission::Member(node) => return Ok(node),
             Admission::Admit { after } => after, // The members to remove before the admission.
         };
+        // If an operator has added this replica in advance, it gets the node id that was reserved then.
         let reserved = {
             let state = self.current_state().await?;
             pending::authorize(
@@ -242,7 +243,8 @@ impl MemberManagerTask {
         if !attributes::needs_write(&view, &member)? {
             return Ok(());
         }
-        // A copy of a data directory must not publish its addresses in place of the real member's.
+        // Check that this very process responds at the address. Otherwise a process on a copy of the data
+        // directory could replace the real member's addresses with its own.
         if view.members.len() > 1 {
             let found = identify_peer(
                 &member.name,
@@ -333,7 +335,7 @@ impl MemberManagerTask {
                 .proposer
                 .propose(&Command::from(AllocId { count }), None, deadline)
                 .await;
-            // An id that was allocated and not used is lost, which harms nothing.
+            // An id that was allocated and not used is simply skipped.
             let Ok(Ok(Reply::Coordinator(CoordinatorReply::IdsAllocated { first, count: len }))) =
                 result.map(|result| result.outcome)
             else {
@@ -341,7 +343,7 @@ impl MemberManagerTask {
             };
             match plan::fresh_id(view, first + (len - 1)) {
                 Ok(node) => return Ok(node),
-                Err(needed) => count = needed, // The counter is still below the ids in use.
+                Err(needed) => count = needed, // Allocate more, to pass the initial members' ids.
             }
         }
     }

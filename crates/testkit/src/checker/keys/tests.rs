@@ -1,4 +1,5 @@
-//! Tests of the checker: a correct record passes, and each injected fault is reported as the right violation.
+//! Tests of the checker of recorded etcd calls and watches: a correct record passes, and each injected fault
+//! is reported as the right violation. A call's `told` is the outcome that its client saw.
 
 use quorate_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
@@ -223,7 +224,7 @@ fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
     scenario.record.watches.clear();
     scenario.record_call(put("a", "never"), lost());
     scenario.record_call(delete("q", ""), lost());
-    // These calls are executed, but their outcome (`told`) is then recorded as unknown.
+    // These calls are executed, but their outcome is then recorded as unknown.
     for request in [
         put("a", "7"),
         delete("d", ""),

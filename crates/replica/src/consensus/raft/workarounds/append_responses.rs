@@ -1,4 +1,4 @@
-//! Keeps openraft from counting an append response for a request that was sent after it.
+//! Keeps openraft from counting an append response as the response to a request that was sent later.
 //!
 //! openraft credits a response to every request in flight that ends at the same entry, including a later one
 //! that carries only the commit index (`drain_acked` in `inflight_append_queue.rs`). A deposed leader could
@@ -112,6 +112,7 @@ impl<S: Stream<Item = Response> + Unpin> Stream for OrderedResponses<S> {
             let Some(Ok(Ok(matching))) = &response else {
                 return Poll::Ready(response);
             };
+            // In test builds, this injected bug disables the workaround.
             quorate_types::sabotage!(AnswerForLater => return Poll::Ready(response););
             let mut state = this.order.lock();
             state.ends.pop_front();
@@ -240,7 +241,7 @@ mod tests {
         let end = requests.next().now_or_never();
         assert!(
             end.is_some_and(|request| request.is_none()),
-            "the requests come to their end"
+            "the request stream ends"
         );
     }
 }
