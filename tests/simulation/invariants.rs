@@ -30,10 +30,11 @@ pub(crate) struct Invariants {
     pub(crate) timestamps: IncreasingTimestamps,
     pub(crate) ids: UniqueIds,
     pub(crate) holders: Holders<Work>,
-    /// The reported rows of each collection.
+    /// The row counts that data nodes have reported for each collection.
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
     pub(crate) watched: WatchChecker<Change>,
     pub(crate) sessions: Sessions,
+    /// The grants of elected roles.
     pub(crate) grants: Grants,
     /// True while a check counts elections, which a client's leadership transfer would distort.
     pub(crate) forbids_transfers: bool,
@@ -128,6 +129,7 @@ fn digest_of(content: &impl Hash) -> u64 {
     hasher.finish()
 }
 
+/// Whether the worker with this session id and epoch (its `Fence`) is live and is assigned `work`.
 fn holder_status(image: &Image, work: Work, (session, epoch): Fence) -> HolderStatus {
     let session = image.session(LeaseId(session));
     match session.filter(|session| session.epoch == Epoch(epoch)) {

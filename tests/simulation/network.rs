@@ -41,6 +41,7 @@ pub(crate) fn member_config(name: &str, host: &str) -> MemberConfig {
 /// A fault on the liveness links that one host dials to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
+    /// All bytes are dropped, and dials hang.
     Silent,
     /// Established links are reset and new ones are refused, although the process is alive.
     Refused,

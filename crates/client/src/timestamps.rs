@@ -91,13 +91,12 @@ impl TimestampSource {
         Ok(first)
     }
 
-    /// Decides whether to retry after the request at `route` failed.
     async fn handle_failure(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
         match Failure::of(status) {
             Failure::Redirected(hint) => self.router.redirected(route, hint, &self.core.topology),
             Failure::Overloaded { retry_after } => self.router.back_off(route, retry_after).await,
             Failure::Lost => self.router.failed(route),
-            // `Foreign`: the server lacks the method or sent an undecodable response.
+            // The server lacks the method or sent an undecodable response. Try another, unless it leads.
             Failure::Protocol(_) if !route.is_leader => self.router.failed(route),
             Failure::Final(error) | Failure::Protocol(error) => return Err(error),
             Failure::ClientUnknown | Failure::ResultEvicted => {

@@ -137,7 +137,6 @@ impl ServiceContext {
         }
     }
 
-    /// Waits until another replica leads.
     pub(crate) async fn wait_for_other_leader(&self) -> v1::LeaderHint {
         let mut leadership = self.leadership.clone();
         loop {
@@ -169,7 +168,6 @@ impl ServiceContext {
             .ok_or_else(status::sequence_reused)
     }
 
-    /// Proposes a command and waits for the state machine's reply.
     pub(crate) fn propose<'a>(
         &'a self,
         proposal: &'a Proposal,

@@ -1,13 +1,13 @@
 //! Rejects calls at a replica that is cut off from the leader, so that clients retry at another replica.
 //!
 //! etcd's Go client rotates its calls over all endpoints, and no error removes an endpoint from the rotation.
-//! But after [`error::try_another_replica`] it repeats a call, even a write, at the next endpoint. So a write
-//! gets that error only before its handler has proposed anything.
+//! But after [`error::try_another_replica`] it repeats a call, even a write, at the next endpoint. So that
+//! error may be returned for a write only before its handler has proposed anything.
 //!
-//! Other clients would pass such an error on to the application, so their calls still wait for a leader. Only
-//! their watches end, once the contact is `Lost`: no leader has confirmed a read for seconds. Either kind of
-//! client also gets a GOAWAY, because only a new connection leads to another replica behind a load balancer
-//! or shared DNS name.
+//! Other clients would pass such an error on to the application, so their calls still wait for a leader.
+//! Their watches are the exception: they end when the replica's contact with the leader is `Lost`, that is,
+//! when no leader has confirmed a read for seconds. A cut-off replica also sends GOAWAY to both kinds of
+//! client, because only a new connection leads to another replica behind a load balancer or shared DNS name.
 
 use std::future::pending;
 use std::time::Duration;
@@ -161,7 +161,7 @@ impl Caller {
                 }
             }
         } else {
-            // Reject only on a change to `Lost`, not a call that began in that state: a client that comes
+            // Reject only if the contact becomes `Lost` during the call: a client that comes
             // back to this replica may have no other endpoint, and would retry in a tight loop.
             self.until(|contact| contact != Contact::Lost).await;
             self.until(|contact| contact == Contact::Lost).await;
@@ -170,7 +170,7 @@ impl Caller {
             connection.go_away();
         }
         if self.requires_leader && *self.contact.borrow() == Contact::Lost {
-            // The client sent `hasleader`. This is the only error after which the Go client closes a watch.
+            // The client sent `hasleader`. Only `no_leader` makes the Go client close a watch.
             error::no_leader()
         } else if self.is_go_client {
             error::try_another_replica()

@@ -29,7 +29,7 @@ pub(crate) fn execute(
         Command::RegisterClient { client } => (state.clients.register(*client, metadata.log_time)?, None),
         Command::EvictClients { clients } => (state.clients.evict(clients)?, None),
         &Command::RaiseFeatureLevel { level } => {
-            // Raising to the has level succeeds, because two leaders may propose the same level.
+            // Raising to the current level (`has`) succeeds, because two leaders may propose the same level.
             let has = metadata.counters.feature_level;
             if level < has {
                 return Err(Rejection::FeatureLevel { needs: level, has });

@@ -22,6 +22,7 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
         let movable = WorkKind::ALL.iter().filter(|kind| **kind != WorkKind::IndexTask);
         let assignments = movable.flat_map(|kind| image.assignments_of_kind(worker, *kind, None));
         for assignment in assignments.take(SCAN_MAX) {
+            // If no worker accepts one assignment of a kind, collection and replica, skip the others.
             let (collection, replica, _) = assignment.work.parts();
             let group = (assignment.work.kind(), collection, replica);
             if unplaceable == Some(group) {
@@ -88,6 +89,7 @@ mod tests {
 
     #[test]
     fn a_draining_worker_loses_all_assignments_that_others_can_take() {
+        // Columns: the case, all workers, the draining ones, and the expected channels per worker.
         let cases: &[(&str, &[&str], &[&str], &str)] = &[
             (
                 "one of three workers drains",

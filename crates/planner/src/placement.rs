@@ -19,10 +19,11 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         }
         if examined >= context.limits.scanned || context.is_split_limit_reached() {
             state.placement_cursors.extend(last.map(|last| (kind, last)));
-            context.more = true;
+            context.more = true; // Requests another run, which continues at the cursor.
             return;
         }
         last = Some(item);
+        // An item that has failed backs off until `free_at`.
         if item.free_at > context.now {
             context.wake_at(item.free_at);
             continue;
@@ -64,6 +65,7 @@ mod tests {
     fn channels_are_spread_by_capacity() {
         let small: &[(&str, u64)] = &[("memory_mb", 1_000)];
         let large: &[(&str, u64)] = &[("memory_mb", 3_000)];
+        // Columns: the case, workers, collections, shards of each, and expected channels per worker.
         let cases: &[(&str, &[(&str, &[(&str, u64)])], u32, u32, &str)] = &[
             ("no workers", &[], 2, 2, ""),
             ("workers of another kind do not count", &[("q1", &[])], 2, 2, ""),
@@ -157,6 +159,7 @@ mod tests {
     }
     #[test]
     fn replicas_do_not_share_workers() {
+        // Columns: the case, workers with zones, replica count, and each worker's replica (a or b).
         let cases: &[(&str, &[(&str, &str)], u32, &str)] = &[
             ("no workers", &[], 2, ""),
             ("the second replica has no worker", &[("q1", "")], 2, "q1:a"),

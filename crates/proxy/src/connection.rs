@@ -77,7 +77,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Dials `socket`. TLS verifies the replica under `address`.
+    /// Dials the resolved `socket`. TLS verifies the replica's certificate against the name in `address`.
     pub(crate) async fn open(
         network: &dyn Network,
         address: &str,
@@ -109,6 +109,7 @@ impl Connection {
                 supports_request_ids: false,
                 _close: close,
             };
+            // `HELLO` is an empty call that only replicas with request id support implement.
             let hello = connection.call(HELLO, HeaderMap::new(), Body::empty()).await;
             let hello = hello.map_err(|_| {
                 io::Error::other("the connection closed before a response; check the TLS settings")

@@ -1,5 +1,8 @@
 //! Dispatches a client's request. Only etcd's API is forwarded, so that clients cannot use the proxy's
 //! certificate to access any other API.
+//!
+//! The proxy may run its client program as a child process. `program_leases` then records that program's
+//! leases, and the optional `fence` sets a deadline for killing the program before one of them can expire.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +40,7 @@ const ETCD_HTTP_PREFIXES: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health"
 fn kind(path: &str) -> Option<Kind> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     let (reads, writes): (&[&str], &[&str]) = match service {
-        // A replica ignores the request id of a transaction that only reads.
+        // `Txn` can always count as a write, because a replica ignores the request id of a read-only one.
         "etcdserverpb.KV" => (
             &["Range", "RangeStream"],
             &["Put", "DeleteRange", "Txn", "Compact"],
@@ -124,6 +127,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
             grpc::too_many_requests()
         })?;
         let mut caller = Caller::new(head.headers.clone());
+        // The proxy renews auth tokens, and sends the renewed token in place of the client's.
         caller.renewed = caller.token().and_then(|token| shared.tokens.renewed(token));
         let response = if is_grpc {
             grpc::response(call(client, caller, &head, body).await?)
@@ -150,7 +154,7 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
 
 async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming) -> Result<Messages, Status> {
     let (path, shared) = (head.uri.path(), Arc::clone(&client.shared));
-    let mut reservation = shared.requests.reservation();
+    let mut reservation = shared.requests.reservation(); // Counts against the request memory budget.
     if path == GRANT || path == KEEP_ALIVE {
         client.uses_leases.store(true, Ordering::Relaxed);
     }
@@ -182,6 +186,7 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
                 let LeaseRevokeRequest { id } = grpc::decode(&request)?;
                 leases.revoked(id);
                 if let Some(fence) = &shared.fence {
+                    // A revoked lease no longer sets a deadline for killing the child process.
                     fence.release(id);
                 }
             }
@@ -199,6 +204,7 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
 async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Messages, Status> {
     let mut request: LeaseGrantRequest = grpc::decode(request)?;
     let response: LeaseGrantResponse = if let Some(fence) = &client.shared.fence {
+        // The fence forwards the grant with its own lease id and TTL, and tracks the kill deadline.
         fence.grant(caller, request).await?
     } else {
         if request.id == 0 {

@@ -2,7 +2,7 @@
 //!
 //! Every entry of the survivor's log is kept, because one that is not known to be committed may have been
 //! acknowledged. The operator has to choose the survivor with the longest log. The old data is kept beside
-//! the new, and a crash leaves one or the other in place.
+//! the new data, and after a crash the directory holds either the old or the new data in full.
 //!
 //! The cluster gets a new id, so the old members can neither vote in it nor send it entries. The directory
 //! keeps its incarnation (its random id): a new member replays the log from the first entry, and would reject
@@ -159,7 +159,8 @@ impl Recovery {
         };
         let known = self.members.into_iter().find(|known| known.node == identity.node);
         let member = member(&identity, listed, known)?;
-        let (vote, entry) = takeover(state.vote, self.last, &member);
+        let (vote, entry) = new_leader_vote_and_entry(state.vote, self.last, &member);
+        // Stage the new contents with the new identity. `finish` below moves them into place.
         let new = self.directory.renew(&identity)?;
         let store = new.open().await?;
         let written = async {
@@ -248,7 +249,7 @@ fn member(
 }
 
 /// The vote and first entry of a leader in a later term than the survivor has seen.
-fn takeover(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Entry) {
+fn new_leader_vote_and_entry(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Entry) {
     let seen = vote.map_or(Term(0), |vote| vote.term).max(last.term);
     let vote = Vote {
         term: Term(seen.0 + 1),
@@ -263,6 +264,7 @@ fn takeover(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Entry
             index: Index(last.index.0 + 1),
         },
         kind: EntryKind::Membership,
+        // `seal` encodes a membership for storage, and `open` decodes it.
         payload: membership.seal(),
     };
     (vote, entry)
@@ -305,7 +307,7 @@ mod tests {
         };
         let cases = [
             ("no new address", None, Some(known("old:1")), Some("old:1")),
-            ("moved", Some(&listed), Some(known("old:1")), Some("new:1")),
+            ("new address", Some(&listed), Some(known("old:1")), Some("new:1")),
             ("no old address", Some(&listed), None, Some("new:1")),
             ("no address at all", None, None, None),
         ];
@@ -338,7 +340,7 @@ mod tests {
             ("an older vote", Some(vote(4)), 6),
             ("a newer vote", Some(vote(8)), 9),
         ] {
-            let (vote, entry) = takeover(seen, last, &known("x"));
+            let (vote, entry) = new_leader_vote_and_entry(seen, last, &known("x"));
             assert_eq!((vote.term, vote.node), (Term(want), NodeId(2)), "{case}");
             assert!(Some(vote) > seen && entry.position > last, "{case}");
             assert_eq!(

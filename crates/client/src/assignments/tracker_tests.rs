@@ -43,6 +43,7 @@ fn assignment(generation: u32, release: bool) -> v1::Assignment {
 }
 
 /// Returns every action and report that follows a step, as text.
+/// `next_action` is told whether a handler slot is free for a take, and for a release.
 fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
     let mut outputs = Vec::new();
     while let Some(action) = tracker.next_action(true, true) {
@@ -59,6 +60,7 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
         };
         outputs.extend(report.reports.into_iter().map(|report| {
             assert_eq!(report.work, Some(work()));
+            // `said` is the status that the worker reports.
             match report.said {
                 Some(ReportedState::Held(generation)) => format!("report held {generation}"),
                 Some(ReportedState::Released(_)) => "report released".to_owned(),

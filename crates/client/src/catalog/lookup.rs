@@ -23,7 +23,7 @@ pub(super) struct CatalogLookup {
 }
 
 /// A collection, and which query nodes lead its shards. Events for its partitions, indexes and leaders may
-/// arrive before it is created or after it is dropped; its cached id is 0 then.
+/// arrive before it is created or after it is dropped; the id in `cached` is 0 then.
 #[derive(Debug, Default)]
 struct Entry {
     cached: Arc<CatalogCollection>,
@@ -133,8 +133,8 @@ impl CatalogLookup {
                 if let Some(names) = self.names.get_mut(&collection.database_id) {
                     // An alias may have moved to another collection in the same revision.
                     let is_own = |name: &String| names.get(name) == Some(&collection.id);
-                    let own: Vec<_> = names_of(&collection).filter(|name| is_own(name)).collect();
-                    for name in own {
+                    let own_names: Vec<_> = names_of(&collection).filter(|name| is_own(name)).collect();
+                    for name in own_names {
                         names.remove(name);
                     }
                 }
@@ -214,11 +214,11 @@ impl CatalogLookup {
             return Vec::new();
         };
         let leader = |shard: u32, replica_id: u64| {
-            let of_shard = entry
+            let shard_leaderships = entry
                 .leaderships
                 .iter()
                 .filter(|leadership| (leadership.shard, leadership.replica_id) == (shard, replica_id));
-            let live = of_shard.filter_map(|leadership| {
+            let live = shard_leaderships.filter_map(|leadership| {
                 Some((leadership, self.nodes.get(&leadership.epoch)?.worker.as_ref()?))
             });
             // During a handover, prefer the successor to the leader that is leaving.

@@ -51,7 +51,6 @@ impl Shared {
     }
 }
 
-/// Sends one heartbeat, with retries until `timeout`.
 pub(super) async fn send(
     caller: &Caller,
     request: &v1::RoleHeartbeatRequest,
@@ -87,7 +86,7 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
     let mut in_flight = FuturesUnordered::<BoxFuture<'static, Completed>>::new();
     // Holds at most one long poll.
     let mut polls = FuturesUnordered::<BoxFuture<'static, bool>>::new();
-    let (mut due, mut confirmed) = (Instant::now(), request.sequence);
+    let (mut due, mut last_confirmed) = (Instant::now(), request.sequence);
     loop {
         let state = *shared.state.borrow();
         let live_grant = match state {
@@ -102,17 +101,18 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
             () = sleep_until(deadline), if live_grant.is_some() => shared.update(|state, _| state.lost()),
             _ = intent.changed() => due = Instant::now(),
             Some((sequence, sent, result)) = in_flight.next() => {
-                if sequence <= confirmed {
+                if sequence <= last_confirmed {
                     continue;
                 }
                 shared.last_error.send_replace(result.as_ref().err().map(Error::to_string));
                 let Ok(response) = result else { continue };
-                confirmed = sequence;
+                last_confirmed = sequence;
                 let confirmation = Confirmation { response, sent: sent.into_std(), ttl };
                 shared.update(|state, intent| state.after(confirmation, Instant::now().into_std(), intent));
                 if response.holds {
                     due = due.min(sent + ttl / HOLDER_HEARTBEATS);
                 } else if response.token == 0 && request.eligible {
+                    // A fencing token of 0 means that the role is vacant.
                     due = due.min(sent + VACANT_INTERVAL);
                 }
                 if polls.is_empty() {

@@ -190,7 +190,7 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
             1,
         ),
         ("the leader is lost", vec![leading(1, 5), Lost(1), Lost(1)], 1),
-        ("a follower lost", vec![Report(report_of(2, 5, None)), Lost(2)], 0),
+        ("follower lost", vec![Report(report_of(2, 5, None)), Lost(2)], 0),
         (
             "a new leader that already responds",
             vec![Report(report_of(2, 5, None)), Hint(2, 6)],
@@ -264,7 +264,7 @@ fn with_seeds(seeds: &[&str]) -> LeaderTracker {
 }
 
 fn dialled(tracker: &LeaderTracker) -> Vec<String> {
-    tracker.wanted().into_iter().collect()
+    tracker.wanted().into_iter().collect() // The addresses to keep connections to.
 }
 
 #[test]

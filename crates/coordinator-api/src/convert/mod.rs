@@ -4,7 +4,7 @@
 //! lists are checked here, so that oversized data never enters the log. Rules that depend on state or
 //! meaning, such as valid names and schemas, belong to the state machine, which rejects what breaks them.
 //!
-//! Each service lists its messages, reads and writes in tables, whose macros are in `proto`, `read` and
+//! Each service declares its message, read and write conversions with the macros in `proto`, `read` and
 //! `write`.
 
 pub(crate) mod assignment;
@@ -116,17 +116,16 @@ fn list<M, T>(
     messages.into_iter().enumerate().map(convert).collect()
 }
 
-/// Checks a list of at most `max` strings.
 fn texts(field: &str, texts: &[String], max: usize, bytes_max: usize) -> Result<(), Malformed> {
     count(field, texts.len(), max)?;
     let check = |(index, text): (usize, &String)| size(&format!("{field}[{index}]"), text.len(), bytes_max);
     texts.iter().enumerate().try_for_each(check)
 }
 
-/// Checks the size of a key or a value in a map. `part` says which it is.
-fn map_entry(field: &str, part: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
+/// Checks the size of a key or a value in a map. `side` is "key" or "value".
+fn map_entry(field: &str, side: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
     if bytes > max {
-        let why = format!("has a {part} of {bytes} bytes; at most {max} are allowed");
+        let why = format!("has a {side} of {bytes} bytes; at most {max} are allowed");
         return Err(Malformed::new(field, why));
     }
     Ok(())

@@ -3,7 +3,8 @@
 //! A keepalive is acknowledged only after a ReadIndex round confirms the renewal. An election or a short
 //! partition delays the response, and never ends the session. If another replica leads, the stream ends with
 //! a redirect. A broken stream marks the session as suspect, so that it expires unless the worker resumes it
-//! soon; an orderly end does not. A worker's reports on its assignments are acknowledged once committed.
+//! soon; an orderly end does not. `Why::Fenced` tells the worker that its session has ended for good. A
+//! worker's reports on its assignments are acknowledged once committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +125,6 @@ impl AttachStream {
         }
     }
 
-    /// Ends the stream without marking the session as suspect.
     fn finish_cleanly(&mut self) {
         if let Phase::Open(guard) = &mut self.phase {
             guard.ended_cleanly = true;
@@ -206,11 +206,11 @@ impl AttachStream {
         if session.is_none() {
             attachment.session_ended.cancel();
         }
-        let from = image.map_or(Revision(0), |image| image.revision());
+        let current_revision = image.map_or(Revision(0), |image| image.revision());
         let notifier = session.zip(known_revision).map(|(session, known_revision)| {
             let pending_updates = &self.attachments.pending_updates;
             Notifier::new(
-                pending_updates.subscribe(session.worker_id(), known_revision, from),
+                pending_updates.subscribe(session.worker_id(), known_revision, current_revision),
                 known_revision,
             )
         });
@@ -230,7 +230,6 @@ impl AttachStream {
         }))
     }
 
-    /// Waits for the next request or update of the open session, and handles it.
     async fn serve(&mut self, session_ended: &CancellationToken) -> Next {
         let Phase::Open(guard) = &self.phase else {
             return Next::Broken;
@@ -379,7 +378,7 @@ impl AttachStream {
         };
         match self.commit(command).await {
             Ok(Ok(WorkReply::Reported { stale })) => {
-                // The worker ignores updates to these items until its report is acknowledged, so resend them.
+                // The worker ignored updates to the `finished` items while it awaited this ack; resend them.
                 if let Ok(local) = self.context.replica().read_stale() {
                     notifier.resend(finished, local.image.revision());
                 }
@@ -403,7 +402,7 @@ impl AttachStream {
         };
         match self.commit(WorkCommand::Drain { worker, draining }).await {
             Ok(Ok(_)) => Next::Wait,
-            // Rejected: the worker's kind or the cluster's version has no assignments, so it is drained.
+            // Rejected: this kind of worker, or this cluster version, has no assignments to drain.
             Ok(Err(_)) => Next::Send(ResponseKind::Assignments(v1::Assignments {
                 anew: true, // The (empty) list replaces all assignments.
                 revision: 1,

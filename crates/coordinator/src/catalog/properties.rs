@@ -32,14 +32,14 @@ pub(crate) fn check(parameter: &str, properties: &Properties) -> Result<(), Reje
             value.len(),
             PROPERTY_VALUE_BYTES_MAX,
         )?;
-        let broken = if key == TTL_SECONDS {
+        let violated_rule = if key == TTL_SECONDS {
             (!is_ttl(value)).then_some(ValueRule::NotInteger)
         } else if BOOLEANS.contains(&key.as_str()) {
             parse_bool(value).is_none().then_some(ValueRule::NotBoolean)
         } else {
             None
         };
-        if let Some(rule) = broken {
+        if let Some(rule) = violated_rule {
             return Err(Rejection::invalid(format!("{parameter}.{key}"), rule));
         }
     }

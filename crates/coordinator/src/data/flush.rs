@@ -20,7 +20,7 @@ use crate::work::item::Work;
 use crate::work::job::{self, JobKind};
 
 /// During `FlushAll`, a collection with more growing segments than this gets its own job to seal them.
-const SEALED_AT_ONCE_MAX: usize = 4;
+const INLINE_SEALS_MAX: usize = 4;
 
 pub(crate) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
     segment.set_state(SegmentState::Sealed, txn.log_time);
@@ -28,7 +28,7 @@ pub(crate) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
     notify_data_node(txn, &segment);
 }
 
-/// Notifies the data node of a changed segment, by raising the generation of its channel's assignment.
+/// Notifies the data node of a changed segment, by raising the version of its channel assignment.
 pub(crate) fn notify_data_node(txn: &mut Txn<'_>, segment: &Segment) {
     let channel = Work::DataChannel {
         collection: segment.collection,
@@ -65,12 +65,13 @@ pub(crate) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
     }
 }
 
-/// Seals all growing segments of a collection, or starts a background job if there are more than `at_once`.
-fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
+/// Seals all growing segments of a collection, or starts a background job if there are more than
+/// `inline_max`.
+fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, inline_max: usize) {
     let growing: Vec<_> = segment_tables::all_growing(txn, collection)
-        .take(at_once + 1)
+        .take(inline_max + 1)
         .collect();
-    if growing.len() > at_once {
+    if growing.len() > inline_max {
         let last_id = txn.counters.last_id;
         job::begin(txn, JobKind::SealSegments, collection, last_id);
         return;
@@ -83,7 +84,7 @@ fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
 /// A step of the `FlushAll` job: flushes the collection after id `after`. Returns its id; `None` at the end.
 pub(crate) fn flush_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let collection = collection::next_after(txn, CollectionId(after))?;
-    seal_all(txn, collection.id, SEALED_AT_ONCE_MAX);
+    seal_all(txn, collection.id, INLINE_SEALS_MAX);
     Some(collection.id.0)
 }
 

@@ -64,6 +64,7 @@ pub(crate) fn drop_alias(txn: &mut Txn<'_>, command: &DropAlias) -> Result<Reply
     Ok(Reply::AliasDropped { existed: true })
 }
 
+/// Rejects an alias name that a collection in the database already has as its real (own) name.
 fn check_name(txn: &Txn<'_>, id: DatabaseId, database: &str, name: &str) -> Result<(), Rejection> {
     if collection::is_own_name(txn, id, name) {
         return Err(Rejection::AliasCollectionConflict {
@@ -185,7 +186,7 @@ mod tests {
             ),
             ("moving an alias", setup(), alter("a", "films"), "AliasAltered"),
             (
-                "moved to same target",
+                "moving an alias to its current target",
                 setup(),
                 alter("a", "books"),
                 "AliasAltered",
@@ -197,7 +198,7 @@ mod tests {
                 "there is no alias \"b\" in database \"default\"",
             ),
             (
-                "moved to a missing collection",
+                "moving an alias to a missing collection",
                 setup(),
                 alter("a", "maps"),
                 "there is no collection \"maps\" in database \"default\"",
@@ -215,13 +216,13 @@ mod tests {
                 "AliasDropped { existed: false }",
             ),
             (
-                "dropped from a missing database",
+                "dropping an alias from a missing database",
                 setup(),
                 drop("db", "a"),
                 "there is no database \"db\"",
             ),
             (
-                "dropped from another database",
+                "dropping an alias from another database",
                 vec![create("books"), create_alias("a", "books"), create_database("db")],
                 drop("db", "a"),
                 "AliasDropped { existed: false }",

@@ -17,7 +17,7 @@ use crate::work::job::{self, JobKind};
 impl FieldIndex {
     /// Whether the command would create this index. Alterable parameters are ignored, so that a retried
     /// create still succeeds after the index was altered.
-    fn is_same(&self, command: &CreateIndex, metric_type: Option<MetricType>) -> bool {
+    fn matches_command(&self, command: &CreateIndex, metric_type: Option<MetricType>) -> bool {
         (self.index_type, self.metric_type) == (command.index_type, metric_type)
             && rules::build_params(&self.params).eq(rules::build_params(&command.params))
     }
@@ -40,20 +40,20 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateIndex) -> Result<IndexRe
         (name, _) => name,
     };
     name::check(NameKind::Index, name)?;
-    let exists = |why| Rejection::IndexExists {
+    let conflict = |why| Rejection::IndexExists {
         collection: truncated(&collection.name),
         name: truncated(name),
         why,
     };
     if let Some(index) = existing {
-        return if index.name == name && index.is_same(command, metric_type) {
+        return if index.name == name && index.matches_command(command, metric_type) {
             Ok(IndexReply::Created { id: index.id })
         } else {
-            Err(exists(IndexConflict::FieldTaken))
+            Err(conflict(IndexConflict::FieldTaken))
         };
     }
     if indexes.iter().any(|index| index.name == name) {
-        return Err(exists(IndexConflict::NameTaken));
+        return Err(conflict(IndexConflict::NameTaken));
     }
     let index = FieldIndex {
         collection: collection.id,
@@ -104,6 +104,7 @@ pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
         job::end(txn, JobKind::BuildIndex, index.collection, index.id.0);
     }
     if !indexes.is_empty() {
+        // `build::ALL` is the index id that stands for every index of the collection.
         job::begin(txn, JobKind::RemoveIndex, collection, build::ALL.0);
     }
 }

@@ -104,7 +104,6 @@ impl IndexProgress {
     }
 }
 
-/// The state of an index for a flushed segment, given that segment's `results`.
 fn segment_state(
     metadata: &impl Rows,
     index: &FieldIndex,
@@ -146,8 +145,8 @@ fn task_state(metadata: &impl Rows, index: &FieldIndex, segment: &Segment) -> (I
     }
 }
 
-/// The flushed segments of a collection, each with its results. Merging two ordered scans is much faster than
-/// a lookup for each segment.
+/// The flushed segments of a collection, each with its index build results. Merging two ordered scans is much
+/// faster than a lookup for each segment.
 fn flushed_with_results<R: Rows>(
     metadata: &R,
     collection: CollectionId,

@@ -1,4 +1,7 @@
 //! Audits the rows of loaded collections, and checks that they imply exactly the work items that exist.
+//!
+//! A `Load` records that a collection is loaded into query replicas. A work item is a shard or segment for a
+//! query node to serve; a retired item is no longer wanted, and is waiting to be released.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,9 +124,10 @@ impl QueryAudit {
     fn check_handoffs(&self, rows: &impl Rows) -> Result<(), Inconsistency> {
         for ((collection, (replica, segment)), handoff) in &self.handoffs {
             let work_state = work::work_state(rows, segment_work(*collection, *replica, *segment));
-            let is_wanted = work_state.is_some_and(|work_state| !work_state.retired);
+            let has_live_item = work_state.is_some_and(|work_state| !work_state.retired);
             let is_sorted = handoff.together.is_sorted() && handoff.replaced.is_sorted();
-            // All outputs of one compaction (`together`) must store the same handoff.
+            // All outputs of one compaction (`together`) must store the same handoff. `awaits_swap` means
+            // that they have yet to replace the compaction's inputs (`replaced`).
             let group_agrees = handoff.together.iter().all(|id| {
                 let handoff_key = (*collection, (*replica, *id));
                 let at = self
@@ -133,7 +137,7 @@ impl QueryAudit {
             });
             let is_well_formed = handoff.awaits_swap() == handoff.together.contains(segment)
                 && handoff.awaits_swap() != handoff.together.is_empty();
-            if !is_wanted || !is_sorted || !group_agrees || !is_well_formed {
+            if !has_live_item || !is_sorted || !group_agrees || !is_well_formed {
                 return inconsistent("the handoff of segment", segment.0);
             }
         }

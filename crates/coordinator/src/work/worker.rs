@@ -1,7 +1,8 @@
 //! Stores the workers that accept assignments, and the load (count and weight of assignments) of each.
 //!
 //! A worker that restarts while its session is live keeps its id, and so its assignments. A worker whose
-//! session has ended stays in the table until all its assignments are reclaimed.
+//! session has ended stays in the table until all its assignments are reclaimed (taken back for
+//! reassignment).
 
 use quorate_format::v1;
 use quorate_state::{Page, PageRequest, Rows, Table, TableTag, stored_row, stored_struct};
@@ -36,14 +37,14 @@ pub struct WorkerState {
 pub struct WorkLoad {
     pub kind: WorkKind,
     pub count: u64,
-    /// The sum of their weights.
+    /// The total weight of the assignments.
     pub weight: u64,
 }
 
 impl WorkerState {
     /// The worker's load of one kind.
     pub fn load(&self, kind: WorkKind) -> WorkLoad {
-        let none = WorkLoad {
+        let zero_load = WorkLoad {
             kind,
             count: 0,
             weight: 0,
@@ -52,7 +53,7 @@ impl WorkerState {
             .iter()
             .find(|load| load.kind == kind)
             .copied()
-            .unwrap_or(none)
+            .unwrap_or(zero_load)
     }
 
     /// Whether the worker can get new assignments of this kind.

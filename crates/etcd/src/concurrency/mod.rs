@@ -189,7 +189,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
             id: 0,
         };
         let mut request = request_with(metadata, request);
-        // Remove the proxy's request id: it identifies the write that follows this grant.
+        // Remove the proxy's request id: it is meant for the write of the waiter's key, not for this grant.
         request.metadata_mut().remove(crate::proxy::REQUEST_ID);
         let granted = self.lease.lease_grant(request).await;
         let granted = granted.map_err(error::from_internal_call)?;

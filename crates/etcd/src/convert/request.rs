@@ -86,6 +86,7 @@ pub(crate) fn delete(request: DeleteRangeRequest, limits: Limits) -> Result<Comm
 
 pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invalid> {
     check_txn(&request, limits.txn_ops, TXN_DEPTH_MAX)?;
+    // Rejects a transaction that writes the same key twice.
     overlap::check(&request)?;
     check_size(&request, limits)?;
     Ok(Command::from(convert_txn(request)?))
@@ -137,8 +138,8 @@ fn check_range(request: &RangeRequest) -> Result<(), Invalid> {
     order.and(target.map(drop)).map_err(|_| Invalid::SortOption)
 }
 
-/// Validates a transaction. `ops_max` and `depth_max` are what the enclosing transactions leave of the
-/// limits.
+/// Validates a transaction. `ops_max` and `depth_max` are the limits minus what the enclosing transactions
+/// use.
 fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), Invalid> {
     let lists = [
         request.compare.len(),

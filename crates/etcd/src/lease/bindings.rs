@@ -155,7 +155,6 @@ impl Bindings {
         }
     }
 
-    /// Whether an open stream at this replica renews the lease.
     fn has_open_stream(&self, lease: i64) -> bool {
         let mut connections = self.by_lease.range((lease, u64::MIN)..=(lease, u64::MAX));
         connections.any(|(_, connection)| {
@@ -239,7 +238,7 @@ mod tests {
                 Some(&[7]),
             ),
             (
-                "the stream closed before the close window",
+                "the close window has passed since the stream closed",
                 &[Begin(1, 7), Bind(1, 7), ClientCloses(1, 7, 5)],
                 8,
                 Some(&[]),

@@ -16,7 +16,8 @@ fn unsynced(list: &[(WatchId, &str, &str, u64)]) -> Watches {
     watches
 }
 
-fn found(page: &Page) -> Vec<(WatchId, Vec<u64>)> {
+/// For each watch, the revisions of the change sets that the page has for it.
+fn revisions_by_watch(page: &Page) -> Vec<(WatchId, Vec<u64>)> {
     let revisions = |sets: &Vec<Arc<ChangeSet>>| sets.iter().map(|set| set.revision.0).collect();
     let found = page.found.iter();
     found.map(|(id, sets)| (*id, revisions(sets))).collect()
@@ -47,7 +48,7 @@ fn all_unsynced_watches_share_one_page() {
     ]);
     let page = read(&mut watches, &replica.image());
     assert_eq!(
-        found(&page),
+        revisions_by_watch(&page),
         [
             (1, vec![2, 4, 5, 7]),
             (2, vec![4, 5, 7]),
@@ -77,7 +78,7 @@ fn a_page_is_bounded_and_the_next_one_continues() {
             let page = read(&mut watches, &replica.image());
             let matches: usize = page.found.values().map(Vec::len).sum();
             assert!(matches < PAGE_MATCHES + watches.len());
-            for (id, revisions) in found(&page) {
+            for (id, revisions) in revisions_by_watch(&page) {
                 match id {
                     1 => first.extend(revisions),
                     2 => second.extend(revisions),
@@ -102,7 +103,7 @@ fn a_watch_below_the_retained_history_ends() {
     let mut ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
     ended.sort_unstable();
     assert_eq!((ended, page.compacted), (vec![1, 3], Revision(5)));
-    assert_eq!(found(&page), [(2, vec![6])]);
+    assert_eq!(revisions_by_watch(&page), [(2, vec![6])]);
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn recently_compacted_revisions_can_still_be_read() {
     ]);
     let mut watches = unsynced(&[(1, "a", "", 7), (2, "a", "", 9)]);
     let page = read(&mut watches, &replica.image());
-    assert_eq!(found(&page), [(1, vec![7, 8, 9]), (2, vec![9])]);
+    assert_eq!(revisions_by_watch(&page), [(1, vec![7, 8, 9]), (2, vec![9])]);
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
     let page = read(&mut watches, &replica.restored().image());
     let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
     assert_eq!((ended, page.compacted), (vec![1], Revision(8)));
-    assert_eq!(found(&page), [(2, vec![8])]);
+    assert_eq!(revisions_by_watch(&page), [(2, vec![8])]);
 }
 
 #[test]

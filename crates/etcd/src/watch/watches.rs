@@ -125,7 +125,6 @@ impl Watches {
         nexts.min_by_key(|(_, next)| *next)
     }
 
-    /// Ends and returns the unsynced watches whose next revision is below `oldest_retained`.
     pub(super) fn end_compacted(&mut self, oldest_retained: Revision) -> Vec<(WatchId, Watch)> {
         let is_below = |id: &WatchId| self.get(*id).is_some_and(|watch| watch.next < oldest_retained);
         let below: Vec<WatchId> = self.unsynced.iter().copied().filter(is_below).collect();
@@ -133,7 +132,7 @@ impl Watches {
         ended.flatten().collect()
     }
 
-    /// Advances the synced watches that match a live change set and lack it. Returns their ids.
+    /// Advances the synced watches that match a new change set and have not received it. Returns their ids.
     pub(super) fn advance_synced(&mut self, set: &ChangeSet) -> Vec<WatchId> {
         let mut ids = Vec::new();
         for id in self.index.interested(&set.changes).into_iter().flatten() {

@@ -56,7 +56,6 @@ fn writes_for(auth: &KvAuth, change: &KvAuthChange) -> Result<Vec<AuthWrite>, Kv
     }
 }
 
-/// Prepends a write that increments the auth revision.
 fn with_next_revision(auth: &KvAuth, writes: impl IntoIterator<Item = AuthWrite>) -> Vec<AuthWrite> {
     let mut settings = auth.settings().clone();
     settings.revision += 1;
@@ -149,6 +148,7 @@ fn add_user(
         no_password,
         password: password.cloned().filter(|_| !no_password),
         roles: Vec::new(),
+        // Tokens that were issued before this auth revision are invalid for the user.
         since: auth.revision() + 1,
     };
     let write = AuthWrite::User(name.to_owned(), Some(added));
@@ -200,7 +200,6 @@ fn revoke_role(auth: &KvAuth, name: &str, revoked: &str) -> Result<Vec<AuthWrite
     Ok(with_next_revision(auth, [write]))
 }
 
-/// Returns a copy of `user` without `role`, or `None` if the user does not have it.
 fn without_role(user: &KvUser, role: &str) -> Option<KvUser> {
     let mut changed = user.clone();
     changed.roles.retain(|existing| existing != role);

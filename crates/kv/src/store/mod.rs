@@ -126,6 +126,7 @@ impl KvStore {
 
     /// The oldest revision that can be read; 0 before the first compaction.
     pub fn compacted(&self) -> Revision {
+        // The history's floor is the first revision after the compacted one.
         Revision(self.rows.history().floor().0 - 1)
     }
 
@@ -251,7 +252,6 @@ impl KvStore {
         self.leases.grant(lease, ttl_s)
     }
 
-    /// Ends a lease and deletes its keys.
     pub(crate) fn end_lease(&mut self, lease: i64) {
         let keys: Vec<Bytes> = self.leases.keys(lease).cloned().collect();
         for key in keys {
@@ -345,11 +345,11 @@ impl KvStore {
     /// completely freed. The oldest changes go first, because removing a tombstone would otherwise uncover an
     /// older version.
     pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
-        let (mut left, mut finished) = (changes_max, Vec::new());
-        while left > 0
+        let (mut budget, mut finished) = (changes_max, Vec::new());
+        while budget > 0
             && let Some(set) = self.rows.history().oldest_compacted().cloned()
         {
-            for change in set.changes[self.compaction.freed_changes..].iter().take(left) {
+            for change in set.changes[self.compaction.freed_changes..].iter().take(budget) {
                 if let Some(before) = superseded(change, set.revision) {
                     self.versions.remove(&change.key, before.mod_revision);
                 }
@@ -357,7 +357,7 @@ impl KvStore {
                     self.versions.remove_deletion(&change.key, set.revision);
                 }
                 self.compaction.freed_changes += 1;
-                left -= 1;
+                budget -= 1;
             }
             if self.compaction.freed_changes == set.changes.len() {
                 self.compaction.freed_changes = 0;

@@ -111,7 +111,7 @@ pub(crate) struct Records {
 impl Records {
     pub(crate) fn push<E>(&mut self, mut bytes: Bytes) -> Result<(), RestoreError<E>> {
         let Self { reader, parts } = self;
-        let index = reader.sum.records;
+        let index = reader.checksum.records;
         let malformed = |what| RestoreError::Malformed { record: index, what };
         if reader.trailer.is_some() {
             return Err(malformed("data after the trailer"));
@@ -139,7 +139,7 @@ impl Records {
         let is_trailer = matches!(record, Record::Trailer(_));
         reader.add(record).map_err(malformed)?;
         if !is_trailer {
-            reader.sum.add(&bytes);
+            reader.checksum.add(&bytes);
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl Records {
 /// The state that has been read so far.
 #[derive(Default)]
 struct Reader {
-    sum: StreamChecksum,
+    checksum: StreamChecksum,
     header: Option<v1::SnapshotHeader>,
     /// The position of the last record's kind in the required order (see `add`), which must not decrease.
     kind: u8,
@@ -257,7 +257,7 @@ impl Reader {
 
     fn add_rows(&mut self, rows: v1::SnapshotRows) -> Result<(), &'static str> {
         self.enter_keyspace(rows.keyspace)?;
-        self.sum.rows += rows.rows.len() as u64;
+        self.checksum.rows += rows.rows.len() as u64;
         match rows.keyspace {
             1 => self.meta.add_rows(rows.rows),
             2 => self.kv.add_rows(rows.rows),
@@ -269,7 +269,7 @@ impl Reader {
 
     fn add_changes(&mut self, changes: v1::SnapshotChanges) -> Result<(), &'static str> {
         self.enter_keyspace(changes.keyspace)?;
-        self.sum.changes += changes.changes.len() as u64;
+        self.checksum.changes += changes.changes.len() as u64;
         match changes.keyspace {
             1 => self.meta.add_changes(changes.changes),
             2 => self.kv.add_changes(changes.changes),
@@ -286,8 +286,9 @@ impl Reader {
         }
         self.last_client = Some(id);
         self.clients
+            // `floor` is the lowest sequence number that the client may still resend.
             .insert(id, stored.floor, LogTime(stored.last_used_ms));
-        self.sum.clients += 1;
+        self.checksum.clients += 1;
         Ok(())
     }
 
@@ -303,14 +304,14 @@ impl Reader {
         if !self.clients.insert_result(key.0, key.1, stored.answer) {
             return Err("a cached result for an unknown client");
         }
-        self.sum.results += 1;
+        self.checksum.results += 1;
         Ok(())
     }
 
     fn finish<E>(mut self, trust: Trust) -> Result<State, RestoreError<E>> {
         // Free this map before the version index is built, which is when memory peaks.
         self.kv.latest.clear();
-        let records = self.sum.records;
+        let records = self.checksum.records;
         let (Some(header), Some(trailer)) = (self.header, self.trailer) else {
             return Err(RestoreError::Truncated { records });
         };
@@ -320,7 +321,7 @@ impl Reader {
         };
         let digest = <[u8; 16]>::try_from(&trailer.digest[..]).map_err(|_| malformed("no digest"))?;
         let written = u128::from_be_bytes(digest);
-        if self.sum.trailer(written) != trailer {
+        if self.checksum.trailer(written) != trailer {
             return Err(RestoreError::Checksum);
         }
         if header.feature_level > FEATURE_LEVEL_MAX {

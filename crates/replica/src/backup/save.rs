@@ -101,7 +101,6 @@ impl Backup {
         }
     }
 
-    /// Returns the same backup from its beginning.
     pub(super) fn restarted(&self) -> Self {
         let (header_record, meta) = (self.header_record.clone(), self.meta.clone());
         Self::begin(self.cluster, header_record, meta, self.image.clone())

@@ -1,4 +1,7 @@
 //! Handles Raft's messages and crash reports from peers. The peer server has checked the caller already.
+//!
+//! "The lease" is the leader lease: a voter that has recently heard from the leader rejects candidates. A
+//! boot id identifies one run of a peer's process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +48,7 @@ impl Consensus {
             let requests = requests.then(move |request| {
                 let installs = installs.clone();
                 async move {
+                    // Hold back entries while a snapshot is being installed.
                     installs.finished().await;
                     request
                 }
@@ -160,10 +164,10 @@ impl Consensus {
         let deadline = Instant::now() + EVIDENCE_TIMEOUT;
         let mut changes = self.observed.subscribe();
         loop {
-            let follows = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
-            let voter = self.observed.voter_state(follows);
+            let followed_leader = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
+            let voter = self.observed.voter_state(followed_leader);
             let can_decide =
-                !asks_bypass || follows.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
+                !asks_bypass || followed_leader.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
             if can_decide || timeout_at(deadline, changes.changed()).await.is_err() {
                 return Ok(vote_gate::decide(&voter, candidate, asks_bypass));
             }
@@ -215,7 +219,7 @@ fn appends(
                     if let Some(leader_term) = leader_term_of(&request.vote) {
                         observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
                         observed.record_append(leader_term, boot);
-                        // A leader that was reported as silent is ignored during the election.
+                        // If this replica reported the leader as silent, delay its appends for the election.
                         if let Some(until) = observed.ignored_until(leader_term) {
                             tokio::time::sleep_until(until).await;
                         }

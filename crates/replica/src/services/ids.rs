@@ -34,7 +34,6 @@ pub(crate) struct Ids {
     prefetch: mpsc::Sender<u64>,
 }
 
-/// The reserved ids that have not been issued yet.
 #[derive(Debug, Default)]
 struct Ranges {
     current: Range<u64>,
@@ -157,8 +156,8 @@ fn allocate(range: &mut Range<u64>, count: u64) -> Option<u64> {
 /// The size of the range to reserve for a request. A `count` that is 0 or too large is passed on unchanged,
 /// for the state machine to reject.
 fn range_size_for(count: u64) -> u64 {
-    let many = count.saturating_mul(REQUESTS_PER_RANGE);
-    many.min(IDS_PER_REQUEST_MAX).max(count)
+    let scaled = count.saturating_mul(REQUESTS_PER_RANGE);
+    scaled.min(IDS_PER_REQUEST_MAX).max(count)
 }
 
 #[cfg(test)]
@@ -188,14 +187,14 @@ mod tests {
 
     #[test]
     fn the_range_size_is_a_capped_multiple_of_the_requested_count() {
-        let all = IDS_PER_REQUEST_MAX;
+        let max = IDS_PER_REQUEST_MAX;
         let cases = [
             (0, 0),
             (1, 1_000),
             (20, 20_000),
-            (5_000, all),
-            (all, all),
-            (all + 1, all + 1),
+            (5_000, max),
+            (max, max),
+            (max + 1, max + 1),
             (u64::MAX, u64::MAX),
         ];
         for (count, want) in cases {

@@ -58,7 +58,6 @@ pub(super) fn text(families: Vec<Family>) -> String {
         registry.register_collector(Box::new(family));
     }
     let mut text = String::new();
-    // Ignore the result, because writing to a string cannot fail.
     let _ = encode_registry(&mut text, &registry);
     text
 }

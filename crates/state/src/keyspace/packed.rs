@@ -105,8 +105,9 @@ impl Packed {
     }
 }
 
-/// Packs rows into pages. If they exceed `bytes`, splits them at index `cut`, by default in the middle.
-fn pack_pages(rows: &[EncodedRow<'_>], cut: Option<usize>, bytes: usize) -> Vec<Page> {
+/// Packs rows into pages. If they exceed `bytes`, splits them at index `split_index`, by default in the
+/// middle.
+fn pack_pages(rows: &[EncodedRow<'_>], split_index: Option<usize>, bytes: usize) -> Vec<Page> {
     let length = size(rows);
     if rows.len() < 2 || length <= bytes {
         return vec![Page::new(rows)];
@@ -116,8 +117,8 @@ fn pack_pages(rows: &[EncodedRow<'_>], cut: Option<usize>, bytes: usize) -> Vec<
         half += row.size(shared);
         half >= length / 2
     });
-    let cut = cut.or(middle).unwrap_or(0).clamp(1, rows.len() - 1);
-    let (left, right) = rows.split_at(cut);
+    let split_index = split_index.or(middle).unwrap_or(0).clamp(1, rows.len() - 1);
+    let (left, right) = rows.split_at(split_index);
     let mut pages = pack_pages(left, None, GROWN_PAGE_BYTES);
     pages.extend(pack_pages(right, None, GROWN_PAGE_BYTES));
     pages
@@ -163,6 +164,7 @@ impl RowStorage for Packed {
             vec![page.edited(at, exists, Some(new))]
         } else {
             // Split sequential inserts at the new row: a split in the middle leaves half-empty pages.
+            // An insert is sequential if it is last in the page, or follows a row of the same revision.
             let same_commit = |before: usize| page.entry(before).1.create_revision == row.create_revision;
             let sequential = !exists && (at == page.len() || at.checked_sub(1).is_some_and(same_commit));
             let mut rows = page.encoded_rows();

@@ -38,6 +38,7 @@ pub fn data_directory_around(root: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let below = entries.filter_map(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
+        // Skip the store's own subdirectories for staged and replaced contents.
         let is_own = name == NEXT || name == UNFINISHED || name.starts_with(REPLACED_PREFIX);
         (!is_own).then(|| entry.path())
     });

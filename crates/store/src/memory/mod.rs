@@ -35,7 +35,9 @@ use snapshots::Inboxes;
 /// It follows the same rules as the real disk store, but uses no threads and no real I/O. A crash loses the
 /// writes that were not yet durable.
 pub struct MemoryStore {
+    /// The simulated disk, with the queue of log writes and the latency settings.
     host: Host,
+    /// The snapshots that are being received.
     inboxes: Inboxes,
     flusher: JoinHandle<()>,
 }

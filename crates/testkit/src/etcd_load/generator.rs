@@ -1,7 +1,7 @@
 //! Generates a client's requests from a random seed and the responses it has seen.
 //!
-//! Every request is valid, and every written value is unique. A *register* key is only accessed alone,
-//! so that [`crate::checker::linearizability`] can check it. A *range key* is also used in ranges
+//! Every request is valid, and every written value is unique. A *register* key is used only in single-key
+//! requests, so that [`crate::checker::linearizability`] can check it. A *range key* is also used in ranges
 //! and multi-key transactions. This module does no I/O.
 
 use std::collections::BTreeMap;
@@ -107,7 +107,6 @@ impl RequestGenerator {
         }
     }
 
-    /// Records the keys and the revision in a response.
     pub(super) fn observe(&mut self, response: &Response) {
         if let Some(header) = header(response) {
             self.newest_revision = self.newest_revision.max(header.revision);

@@ -67,7 +67,6 @@ impl Actor {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the name of the collection that a writer creates in an iteration.
     fn collection(&self, writer: usize, iteration: usize) -> String {
         format!("{}_c{writer}_{iteration}", self.prefix)
     }

@@ -1,6 +1,8 @@
 //! Tests of what is served while segments, partitions, groups and nodes change. In `served()`, "2: 10 (20)
 //! 30x" is a replica with 2 shard leaders and segments of 10 rows (served), 20 (not loaded yet) and 30 (being
 //! released). `percent()` is the loading progress. A node is given as (name, declared resource group).
+//! `scenario.books` is the collection's id, `load(n)` loads it with n replicas, and `log.change` runs a
+//! closure in a transaction. `report_all` makes query nodes confirm their assignments.
 
 use std::collections::BTreeMap;
 
@@ -240,9 +242,9 @@ fn partitions_are_loaded_and_released_separately() {
     scenario.run(&drop_named("books"));
     scenario.run_until_idle();
     let image = scenario.image();
-    let left = [WorkKind::QueryChannel, WorkKind::QuerySegment]
+    let remaining = [WorkKind::QueryChannel, WorkKind::QuerySegment]
         .map(|kind| image.work_items(kind, scenario.books).count());
-    assert_eq!((left, image.loads().count()), ([0, 0], 0));
+    assert_eq!((remaining, image.loads().count()), ([0, 0], 0));
 }
 
 fn all_segments(scenario: &Scenario) -> Vec<Segment> {
@@ -257,6 +259,7 @@ fn replicas_and_nodes_move_between_groups() {
     let mut scenario = Scenario::new(&[("q1", "g"), ("q2", "h"), ("q3", "nowhere")]);
     let groups = |scenario: &Scenario| -> Vec<String> {
         let image = scenario.image();
+        // `work_as` is the node's worker id.
         let group = |node: &Session| image.resource_group_of(node.work_as.expect("the node has a worker id"));
         nodes(&image).iter().filter_map(group).collect()
     };

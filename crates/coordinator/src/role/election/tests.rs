@@ -10,7 +10,7 @@ use crate::reply::CoordinatorReply as Reply;
 
 /// An election for the role `db`. Each candidate's name is also its id, and a final digit is its priority.
 struct Election {
-    log: TestState,
+    state: TestState,
     now_ms: u64,
     sequence: u64,
 }
@@ -18,9 +18,9 @@ struct Election {
 impl Election {
     /// The first of `names` holds the role.
     fn among(names: &[&str]) -> Self {
-        let log = TestState::at_level(feature::ROLES);
+        let state = TestState::at_level(feature::ROLES);
         let mut election = Self {
-            log,
+            state,
             now_ms: 1_000,
             sequence: 0,
         };
@@ -32,7 +32,7 @@ impl Election {
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
-        self.log.apply_at(self.now_ms, &command)
+        self.state.apply_at(self.now_ms, &command)
     }
 
     fn try_beat(&mut self, name: &str, change: impl FnOnce(&mut RoleHeartbeat)) -> Outcome {
@@ -86,6 +86,7 @@ impl Election {
         assert!(self.apply(Command::ExpireRoleCandidate(expiry)).is_ok());
     }
 
+    /// Moves the grant `token` to the candidate `to`. With `revoke`, the holder may no longer renew.
     fn transfer(&mut self, token: u64, to: &str, revoke: bool) -> Outcome {
         self.apply(Command::TransferRole(TransferRole {
             role: "db".into(),
@@ -96,7 +97,7 @@ impl Election {
     }
 
     fn role(&self) -> ElectedRole {
-        self.log.image().role("db").expect("the role")
+        self.state.image().role("db").expect("the role")
     }
 
     fn sequence_of(&self, name: &str) -> u64 {
@@ -131,7 +132,7 @@ fn tokens_rise_after_a_role_was_removed_and_while_the_clock_stands_still() {
         election.beat("a");
         tokens.push(election.beat("a").token);
         election.resign("a");
-        assert_eq!(election.log.image().roles(), []);
+        assert_eq!(election.state.image().roles(), []);
     }
     assert_eq!(tokens, [1_000, 1_001, 1_002]);
 }
@@ -246,7 +247,7 @@ fn a_new_or_restored_cluster_grants_no_role_until_unrecorded_grants_have_expired
 
     let mut election = Election::among(&["a", "b"]);
     election.resign("a");
-    let mut restored = election.log.clone();
+    let mut restored = election.state.clone();
     // This grant is missing from `restored`, which stands for a backup.
     let lost = election.beat_with("b", |beat| beat.uptime_ms = 0);
     assert!(lost.holds, "a restart of the same cluster does not wait");

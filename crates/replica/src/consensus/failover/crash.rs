@@ -5,6 +5,9 @@
 //! on behalf of the failed leader: `handle_transfer_leader` ends the leader lease on this replica and, on the
 //! candidate, starts an ordinary election. It does nothing once the vote has changed, so a late decision is
 //! harmless.
+//!
+//! A boot id identifies one run of a process. `timeline` records when each failover step happened;
+//! `Witnessed` is the step at which a majority has confirmed the failure.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -104,9 +107,9 @@ impl CrashElection {
         tasks.shutdown().await;
     }
 
-    /// How long a report counts. A suspicion is renewed while the silence lasts. Its sender ignores the
-    /// leader lease for `suspicion_min`; the report counts for half of that, which leaves half for the
-    /// election.
+    /// How long a report counts. A suspicion is renewed while the silence lasts. The suspecting replica
+    /// ignores the leader lease for `suspicion_min`; the report counts for half of that, which leaves half
+    /// for the election.
     fn valid_for(&self, is_suspicion: bool) -> Duration {
         match is_suspicion {
             true => self.timing.suspicion_min() / 2,
@@ -182,8 +185,10 @@ impl CrashElection {
         }
     }
 
-    /// Starts an election on this replica, or ends its lease so that it can vote for the chosen candidate.
+    /// Starts an election on this replica, or ends its leader lease so that it can vote for the chosen
+    /// candidate.
     async fn act(&self, decision: Decision, tasks: &mut JoinSet<()>) {
+        // `best` is the chosen candidate, and `rank` is this replica's place among candidates (0 is best).
         let Decision {
             leader_term,
             best,
@@ -225,7 +230,6 @@ impl CrashElection {
         }
     }
 
-    /// The voter sets of the effective membership, and the voters themselves.
     fn voters(&self) -> (Vec<BTreeSet<NodeId>>, Vec<Member>) {
         let membership = effective(&self.raft);
         let sets = membership.get_joint_config().clone();
@@ -265,7 +269,6 @@ async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
     }
 }
 
-/// Delivers a report, or gives up when it has expired.
 async fn notify(peers: Arc<Peers>, member: Member, report: wire::DownReport, valid_for: Duration) {
     let Ok(peer) = peers.get(&member) else { return };
     let deliver = async {

@@ -46,18 +46,19 @@ impl Locator {
 
     async fn round(&self) {
         let members = self.members.borrow().clone();
-        let (linked, mut unlinked): (Vec<_>, Vec<_>) = members
+        let (connected, mut disconnected): (Vec<_>, Vec<_>) = members
             .into_iter()
             .filter(|member| member.node != self.me)
+            // `linked` is set while the liveness (crash detection) connection to the peer is up.
             .partition(|member| self.peer_table.peer(member.node).linked.is_some());
-        unlinked.retain(|member| host_name(&member.liveness_address).is_some());
-        if unlinked.is_empty() {
+        disconnected.retain(|member| host_name(&member.liveness_address).is_some());
+        if disconnected.is_empty() {
             return;
         }
-        if linked.is_empty() {
-            self.resolve_service(&unlinked).await;
+        if connected.is_empty() {
+            self.resolve_service(&disconnected).await;
         } else {
-            join_all(linked.iter().map(|member| self.locate(member))).await;
+            join_all(connected.iter().map(|member| self.locate(member))).await;
         }
     }
 
@@ -80,7 +81,7 @@ impl Locator {
         }
     }
 
-    async fn resolve_service(&self, unlinked: &[Member]) {
+    async fn resolve_service(&self, disconnected: &[Member]) {
         let Some(domain) = &self.peers_dns else {
             return;
         };
@@ -89,7 +90,7 @@ impl Locator {
             return;
         };
         for pod in pods {
-            for member in unlinked {
+            for member in disconnected {
                 self.peer_table.locations.hint(member.node, pod.ip());
             }
         }

@@ -16,14 +16,14 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 pub(crate) struct View {
     /// The leader.
     pub(crate) me: NodeId,
-    /// The voters. During a joint change, the new voters.
+    /// The voters. During joint consensus, the new voters.
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// The leader's last log index.
     pub(crate) last: u64,
     /// The last index that each other member is known to have.
     pub(crate) matched: BTreeMap<NodeId, u64>,
-    /// The other members whose liveness link is up.
+    /// The other members whose liveness (crash detection) connection is up.
     pub(crate) linked: BTreeSet<NodeId>,
 }
 
@@ -75,6 +75,7 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
         .values()
         .filter(|member| member.name == *applicant.name())
     {
+        // An incarnation is the random id of a data directory.
         if member.incarnation == applicant.incarnation() {
             return Ok(Admission::Member(member.node));
         }
@@ -98,9 +99,9 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
 /// The counter never repeats, so no id is reused, not even that of a removed member. The initial members did
 /// not get their ids from the counter, so all ids that they could have are skipped.
 pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
-    let founders_max = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
+    let initial_members_max = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
     let known = view.members.keys().max().map_or(0, |node| node.0);
-    let taken = known.max(founders_max);
+    let taken = known.max(initial_members_max);
     match last > taken {
         true => Ok(NodeId(last)),
         false => Err(taken - last + 1),
@@ -165,6 +166,7 @@ pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, Member
             return Err(MemberError::Behind { node: *node, why });
         }
     }
+    // Both the current and the new voters must have a reachable majority.
     view.check_majority(PRESENT, &view.voters)?;
     view.check_majority(FUTURE, &voters)?;
     if request.remove.contains(&view.me) {

@@ -1,9 +1,9 @@
 //! Asks the pods of a StatefulSet that are not in the replica list whether they belong to a cluster.
 //!
-//! The name of the headless Service resolves to all pods. DNS may return an old response, but one that
-//! contains every listed pod is newer than those pods, and so contains each pod that existed before them.
-//! Call [`StatefulSet::survey`] only after the listed pods have responded: an earlier lookup would put an
-//! incomplete response into the cache.
+//! The name of the headless Service resolves to all pods. DNS may return a stale response. But a response
+//! that contains every listed pod was made after those pods were created, so it also contains every older
+//! pod. Call [`StatefulSet::survey`] only after the listed pods have responded: an earlier lookup would put
+//! an incomplete response into the cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,7 +45,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Why no cluster may be formed yet, when the listed pods have been known as empty for `waited`.
+    /// Why no cluster may be formed yet, if the listed pods have reported having no data for `waited`.
     pub(super) fn reason_to_wait(&self, waited: Duration) -> Option<String> {
         let dns_warning = self.dns_warning.clone().filter(|_| waited < DNS_CACHE_MAX);
         self.unresponsive_warning.clone().or(dns_warning)

@@ -238,6 +238,7 @@ impl Forwarder {
             match next_step(attempt, request.as_ref(), maybe_executed) {
                 Next::Retry => {
                     let mut leadership = self.leadership.clone();
+                    // Pause, but retry at once if `leader` loses its leadership.
                     let _ = timeout(RETRY_PAUSE, deposed(&mut leadership, leader)).await;
                 }
                 next => return next,
@@ -270,7 +271,6 @@ impl Forwarder {
         })
     }
 
-    /// Takes a request id, registering another client first if necessary.
     async fn next_request_id(&self, deadline: Instant) -> Result<IssuedId, Unavailable> {
         let timed_out = || deadline_error(false, &self.leadership.borrow());
         loop {

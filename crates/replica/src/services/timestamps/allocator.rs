@@ -1,10 +1,10 @@
 //! Issues hybrid timestamps (milliseconds and a logical counter) from time ranges reserved in the log. No
 //! I/O.
 //!
-//! Every timestamp lies in a range that was reserved for this allocator alone, and is above all that it
-//! issued before. The physical part is the current time ([`super::time`]). If more timestamps are requested
-//! than fit in a millisecond, it runs ahead, at most to the end of the reservation. The caller must confirm
-//! leadership before it takes timestamps.
+//! Every timestamp lies in a range that was reserved for this allocator alone, and is above every timestamp
+//! that the allocator issued before. The physical part is the current time ([`super::time`]). If more
+//! timestamps are requested than fit in a millisecond, the physical part runs ahead of the clock, at most to
+//! the end of the reservation. The caller must confirm leadership before it takes timestamps.
 
 use quorate_types::Timestamp;
 
@@ -24,6 +24,7 @@ pub(crate) struct Allocator {
     next: u64,
     /// The first timestamp that is not reserved.
     end: u64,
+    /// Whether the reserved time is running out.
     is_low: bool,
 }
 

@@ -36,7 +36,8 @@ impl TempFile {
 
 impl Drop for TempFile {
     fn drop(&mut self) {
-        // This fails harmlessly after a rename. After any other failure, the next opening removes the file.
+        // This fails harmlessly after a rename. After any other failure, the store removes it at its next
+        // start.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -93,11 +94,11 @@ impl Writer {
 }
 
 impl SnapshotWriter for Writer {
-    /// Writes in many small jobs, so that the files thread can run others in between.
+    /// Writes in many small jobs, so that the thread behind `Files` can run other jobs in between.
     fn write_all(&mut self, records: SnapshotRecords) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let mut left = Some(records);
-            while let Some(mut records) = left {
+            let mut remaining = Some(records);
+            while let Some(mut records) = remaining {
                 self.files.check_open()?;
                 let mut writing = self.writing.take().ok_or(SnapshotError::Cancelled)?;
                 let written = self.files.run(move |_| {
@@ -106,7 +107,7 @@ impl SnapshotWriter for Writer {
                     Ok((writing, more.then_some(records)))
                 });
                 let (writing, rest) = written.await?;
-                (self.writing, left) = (Some(writing), rest);
+                (self.writing, remaining) = (Some(writing), rest);
             }
             Ok(())
         })
