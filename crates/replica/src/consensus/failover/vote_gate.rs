@@ -75,7 +75,7 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn the_bypass_test_fails_if_the_voter_trusts_the_candidate() {
+        fn trusting_the_candidate_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
             let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, bypass_needs_own_evidence));
             assert!(result.is_err());

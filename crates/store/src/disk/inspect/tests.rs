@@ -93,7 +93,7 @@ async fn no_flipped_bit_goes_unnoticed() {
 
 quorate_types::when_sabotage! {
     #[tokio::test]
-    async fn bit_flip_test_detects_the_injected_bug_of_accepting_any_torn_tail() {
+    async fn accepting_any_torn_tail_would_be_noticed() {
         use quorate_types::sabotage::{Bug, with};
         let (_dir, log, _) = sample().await;
         let result = std::panic::catch_unwind(|| with(Bug::TornTailAccepted, || flip_every_bit(&log)));

@@ -167,7 +167,7 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn the_withholding_test_fails_if_the_workaround_is_disabled() {
+        fn crediting_a_response_to_later_requests_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
             let result = std::panic::catch_unwind(|| {
                 with(Bug::AnswerForLater, a_response_is_withheld_while_another_request_ends_at_the_same_entry);
