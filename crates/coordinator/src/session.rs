@@ -44,7 +44,7 @@ pub struct Worker {
     pub zone: String,
     /// The resource group that it declares; may be empty.
     pub resource_group: String,
-    /// How much work the worker accepts, by the name of a unit that the worker chooses.
+    /// The worker's capacity, as a map from a resource name of its choice to an amount.
     pub capacity: BTreeMap<String, u64>,
 }
 
@@ -64,7 +64,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// The worker id under which it accepts assignments, or will once a cluster upgrade enables them.
+    /// The worker id for assignments. It is the session id if the session has no worker id yet.
     pub fn worker_id(&self) -> WorkerId {
         self.work_as.unwrap_or(WorkerId(self.id.0))
     }
@@ -86,6 +86,7 @@ pub(crate) fn is_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> bool {
 /// Returns the session that a request names. Rejects it if it has ended or has another epoch.
 pub(crate) fn require_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> Result<Session, Rejection> {
     let session = get(rows, id);
+    // In test builds only, a planted bug skips the epoch check to prove that the tests notice.
     quorate_types::sabotage!(EpochNotChecked => if let Some(session) = session {
         return Ok(session);
     });

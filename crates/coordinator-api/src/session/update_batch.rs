@@ -21,7 +21,7 @@ const SEGMENTS_PER_MESSAGE: usize = 256;
 #[derive(Debug)]
 pub(super) struct UpdateBatch {
     worker: WorkerId,
-    /// A read-only view of the state at the revision `until`, from which all messages are built.
+    /// A snapshot of the state at the revision `until`, from which all messages are built.
     image: Image,
     until: Revision,
     items: WorkItems,
@@ -36,7 +36,7 @@ pub(super) struct UpdateBatch {
 
 #[derive(Debug)]
 enum WorkItems {
-    /// All of the worker's assignments after this one.
+    /// The worker's full list of assignments, resuming after the item `after`.
     All { after: Option<Work> },
     /// Only these items, in reverse order.
     Changed(Vec<Work>),

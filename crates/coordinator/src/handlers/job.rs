@@ -1,5 +1,6 @@
-//! Runs the steps of background jobs. `job.target_id` is the id of the job's target: a replica, partition,
-//! index or last segment. The `Adopt` jobs upgrade collections and sessions that predate work assignment.
+//! Runs the steps of background jobs. `job.target_id` names a query replica, a partition or an index, or is
+//! the highest segment id to seal. The `Backfill` jobs run once, when a cluster reaches the feature level that
+//! assigns work: they create channels for its existing collections, and workers for its existing sessions.
 
 use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
 

@@ -2,8 +2,8 @@
 //!
 //! The rules are etcd's. Authentication can be enabled only if the user `root` exists and has the role
 //! `root`. While it is enabled, neither can be deleted, and that role cannot be revoked from that user. Each
-//! change increments the auth revision, except for enabling authentication and setting the secret. No change
-//! affects the revision of the keys.
+//! change increments the auth revision, except for enabling authentication and setting the secret that signs
+//! auth tokens. No change affects the revision of the keys.
 //!
 //! Permissions are checked when a command is applied, in log order, because they may have changed since it
 //! was proposed. The API layer checks passwords and tokens.

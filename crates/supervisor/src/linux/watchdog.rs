@@ -112,8 +112,8 @@ impl Watchdog {
             Ok(cgroup) => (cgroup, None),
             Err(error) => (None, Some(error.to_string())),
         };
-        // `Cgroup::create` has entered the cgroup before the grant, because entering is slow. Leave it again
-        // if there is a hook, whose processes must stay outside.
+        // `Cgroup::create` moves this process into the cgroup before the election is won, because the move is
+        // slow. Leave the cgroup again if there is a hook, whose processes must stay outside.
         if let (Some(cgroup), Some(_)) = (&mut cgroup, &service.on_active) {
             cgroup.leave()?;
         }
@@ -152,7 +152,7 @@ impl Watchdog {
         };
         self.channel.send(&Report::Stopping(cause.clone()));
         if self.group.is_none() {
-            // Whatever runs now was started by a hook, and the `--on-standby` hook must stop it.
+            // No program was started, so any child is a hook's daemon. Do not kill it: `--on-standby` stops it.
             let _ = self.children.exempt_existing();
         } else if !matches!(cause, Cause::Exited(_)) {
             self.stop_gracefully().await;
@@ -183,7 +183,7 @@ impl Watchdog {
         self.deadline - self.service.stop_margin
     }
 
-    /// When the service is killed. The other half of the margin is for scheduling delays and for the kernel.
+    /// The service is killed halfway through `stop_margin`. The second half allows for scheduling delays.
     fn kill_time(&self) -> BootTime {
         self.deadline - self.service.stop_margin / 2
     }
