@@ -200,7 +200,7 @@ const BANNED_IN_LIBRARY: &[&str] = &["clap", "crossterm"];
 /// External crates that only the listed workspace crates may depend on directly.
 const RESTRICTED: &[(&str, &[&str])] = &[
     ("sled", &["quorate-store"]),
-    ("raft-log", &["quorate-store"]),
+    ("raft-log", &[]),
     ("openraft", &["quorate-replica"]),
     ("bincode", &["quorate-format"]),
     ("clap", &["quorate-cli", "quorate-bench-etcd"]),

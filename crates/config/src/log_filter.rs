@@ -5,16 +5,16 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// Levels for libraries that the user's filter does not name. openraft is off, because it warns dozens of
 /// times a second while a replica is down; Quorate logs that once.
-const LIBRARY_LEVELS: [(&str, &str); 6] = [
+const LIBRARY_LEVELS: [(&str, &str); 4] = [
     ("openraft", "off"),
-    ("raft_log", "warn"),
-    ("chunked_wal", "warn"),
     ("sled", "warn"),
     ("h2", "warn"),
     ("hyper", "warn"),
 ];
 /// Other crates that log. Any other bare word in a filter is taken for a mistyped level.
 const TARGETS: [&str; 6] = ["quorate", "tonic", "tower", "tokio", "rustls", "axum"];
+/// Crates that no longer log, but that existing settings may name.
+const RETIRED_TARGETS: [&str; 2] = ["raft_log", "chunked_wal"];
 
 /// Checks the user's filter and completes it. Targets that it does not mention log at `info`.
 pub fn parse(text: &str) -> Result<String, String> {
@@ -28,7 +28,7 @@ pub fn parse(text: &str) -> Result<String, String> {
     let parts = text.split(',').map(str::trim);
     for directive in parts.filter(|part| !part.is_empty()) {
         let target = |name: &str| name.trim().replace('-', "_").to_ascii_lowercase();
-        let mut known = TARGETS.iter().chain(&libraries);
+        let mut known = TARGETS.iter().chain(&RETIRED_TARGETS).chain(&libraries);
         let is_known = known.any(|known| target(directive).starts_with(known));
         match (directive.split_once('='), level(directive)) {
             (_, Some(level)) => default = level,
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn filters_are_normalized_or_rejected() {
-        let library_levels = "openraft=off,raft_log=warn,chunked_wal=warn,sled=warn,h2=warn,hyper=warn";
+        let library_levels = "openraft=off,sled=warn,h2=warn,hyper=warn";
         let cases = [
             ("info", Some("info")),
             ("DEBUG", Some("debug")),
@@ -80,6 +80,7 @@ mod tests {
             ),
             ("quorate_replica=debug", Some("info,quorate_replica=debug")),
             ("off,quorate_replica", Some("off,quorate_replica")),
+            ("raft_log", Some("info,raft_log")),
             ("verbose", None),
             ("inf", None),
             ("info debug", None),

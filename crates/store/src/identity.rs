@@ -32,7 +32,7 @@ impl fmt::Display for Identity {
 
 /// The newest data directory format that this version reads and writes.
 ///
-/// Format 1 has raft-log 0.4 chunks in `log/`, snapshots of format 1, and metadata in sled 0.34.
+/// Format 1 has log chunks in `log/`, snapshots of format 1, and metadata in sled 0.34.
 pub(crate) const DIRECTORY_FORMAT: u64 = 1;
 
 const TITLE: &str = "# Written by quorate: names this data directory. Do not edit.";

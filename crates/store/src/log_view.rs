@@ -11,8 +11,7 @@ use quorate_types::Position;
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::store::{Entry, LogState, Vote};
 
-/// An entry's size on disk beyond its payload: the record's type, position, payload header and checksum. It
-/// is counted so that the in-memory tail covers all entries of the log file that is being written.
+/// An entry's size on disk beyond its payload: the record's type, position, payload header and checksum.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 45;
 
 /// A validated write that must be made durable.

@@ -3,7 +3,7 @@
 //! ```text
 //! LOCK         held while a process uses the directory; holds its pid, for error messages
 //! IDENTITY     the owning replica, the directory format, the boot count
-//! log/         the chunk files of the raft-log crate
+//! log/         the log's chunks
 //! snapshots/   <term>-<leader>-<index>.snap, *.tmp while being written, *.part while being received
 //! facts.sled/  the metadata database: a copy of the identity, the snapshot manifest, memberships
 //! next/        a complete replacement for all of the above; next.tmp/ while it is being built

@@ -1,10 +1,8 @@
-//! Checks the whole log before the `raft-log` crate opens it, and rejects damage that raft-log would truncate
-//! or miss.
+//! Reads and checks the whole log before it is opened, and tells an unfinished write from damage.
 //!
-//! If the last chunk ends within a record, raft-log assumes an unfinished write and truncates it. If that
-//! chunk lacks a complete first record, raft-log deletes it. After a crash this is correct, because the
-//! record was never acknowledged. But a flipped bit in a type, length or flag can look the same, and an
-//! acknowledged record would then be lost silently. So the end of a chunk counts as an unfinished write only
+//! After a crash, the last chunk may end within a record. Truncating that record is correct, because it was
+//! never acknowledged. But a flipped bit in a type, length or flag can look the same, and an acknowledged
+//! record would then be lost silently. So the end of a chunk counts as an unfinished write only
 //! if all of these hold:
 //!
 //! - The rest of the file is zeros, or zeros from a sector boundary on, or a record that extends past the end
@@ -16,19 +14,18 @@
 //!   flushes that record.
 //!
 //! Any other record that does not decode, does not continue the log or is missing counts as damage: the error
-//! names the file, the offset and the remedy, and nothing is modified. An unfinished write is truncated here,
-//! because raft-log does not recognize all of its forms.
+//! names the file, the offset and the remedy, and nothing is modified.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use quorate_types::Position;
-use raft_log::codeq::Decode;
-use raft_log::{RaftLogAction, WALRecord, chunked_wal};
 
-use super::record::{Record, UnknownKind, to_entry};
+use super::chunks::{Chunk, CountingReader, list_chunks};
+use super::log_index::LogIndex;
+use super::record::{Record, UnknownKind};
 use crate::error::OpenError;
 use crate::identity::DIRECTORY_FORMAT;
 use crate::limits::ENTRY_BYTES_MAX;
@@ -46,10 +43,10 @@ const BEGINNING_LOST: &str = "its beginning is missing, although this replica ha
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
 pub(super) struct Inspected {
-    /// The initial view for the running store. Its in-memory tail has every entry of the last chunk.
+    /// The initial view for the running store.
     pub(super) view: LogView,
-    pub(super) bytes: u64,
-    /// An unfinished write, to be truncated before raft-log opens the log.
+    pub(super) index: LogIndex,
+    /// An unfinished write, to be truncated before the log is opened.
     pub(super) unfinished: Option<Unfinished>,
 }
 
@@ -58,13 +55,6 @@ pub(super) struct Unfinished {
     pub(super) path: PathBuf,
     pub(super) offset: u64,
     pub(super) bytes: u64,
-}
-
-struct Chunk {
-    path: PathBuf,
-    /// Offset of its first byte in the whole log.
-    start: u64,
-    bytes: u64,
 }
 
 impl Chunk {
@@ -80,7 +70,6 @@ impl Chunk {
 /// Reads the log in `directory`. `was_opened` is true if the directory has been opened successfully before.
 pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> Result<Inspected, OpenError> {
     let mut chunks = list_chunks(directory)?;
-    let bytes = chunks.iter().map(|chunk| chunk.bytes).sum();
     if chunks.is_empty() && was_opened {
         return Err(OpenError::LogDamaged {
             path: directory.to_owned(),
@@ -88,30 +77,19 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
             what: "all its files are missing".to_owned(),
         });
     }
-    // Ignore trailing empty chunks: a chunk is created before its predecessor is flushed.
+    // Format 1 allows creating a chunk before its predecessor is flushed, so trailing empty chunks prove
+    // nothing about earlier ones.
     while let Some(empty) = chunks.pop_if(|chunk| chunk.bytes == 0) {
         if chunks.is_empty() && (was_opened || empty.start != 0) {
             return Err(empty.damaged(0, BEGINNING_LOST));
         }
     }
-    let Some(first) = chunks.first() else {
-        let view = LogView::new(LogState::default(), 0, Vec::new(), tail_bytes);
-        return Ok(Inspected {
-            view,
-            bytes,
-            unfinished: None,
-        });
-    };
-
-    // The in-memory tail must fit the open chunk, even if that was written with a larger chunk size.
-    let last_chunk = chunks.last().map_or(0, |chunk| chunk.bytes);
-    let tail_bytes = tail_bytes.max(usize::try_from(last_chunk).unwrap_or(usize::MAX));
     let mut replay = Replay {
-        view: None,
+        log: None,
         tail_bytes,
     };
     let mut unfinished = None;
-    let mut end = first.start;
+    let mut end = chunks.first().map_or(0, |first| first.start);
     for (number, chunk) in chunks.iter().enumerate() {
         if chunk.start != end {
             let what = format!("a part of the log before it is missing, from byte {end}");
@@ -137,58 +115,36 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
         }
     }
 
-    let view = replay.finish(first)?;
+    let (view, index) = replay.finish(chunks.first())?;
     Ok(Inspected {
         view,
-        bytes,
+        index,
         unfinished,
     })
-}
-
-fn list_chunks(directory: &Path) -> Result<Vec<Chunk>, OpenError> {
-    let io_error = |error| OpenError::io("reading", directory, error);
-    let mut chunks = Vec::new();
-    for file in fs::read_dir(directory).map_err(io_error)? {
-        let file = file.map_err(io_error)?;
-        let name = file.file_name();
-        let Some(name) = name.to_str().filter(|name| name.starts_with("r-")) else {
-            continue;
-        };
-        let bytes = file.metadata().map_err(io_error)?.len();
-        let path = file.path();
-        match chunked_wal::Config::parse_chunk_file_name(name) {
-            Ok(start) => chunks.push(Chunk { path, start, bytes }),
-            // raft-log would skip this file, and possibly the newest entries with it.
-            Err(error) => {
-                return Err(OpenError::LogDamaged {
-                    path,
-                    offset: 0,
-                    what: format!("its name is not a valid chunk name: {error}"),
-                });
-            }
-        }
-    }
-    chunks.sort_by_key(|chunk| chunk.start);
-    Ok(chunks)
 }
 
 /// Replays a chunk. Returns the offset where it stopped and, if that is before the end, the decoding error.
 fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Error>), OpenError> {
     let io_error = |error| OpenError::io("reading", &chunk.path, error);
     let file = File::open(&chunk.path).map_err(io_error)?;
-    let mut input = CountingReader {
-        input: BufReader::with_capacity(256 * 1024, file),
-        count: 0,
-    };
+    let mut input = CountingReader::new(&file, 0);
     loop {
         let offset = input.count;
         if offset >= chunk.bytes {
             return Ok((offset, None));
         }
         match Record::decode(&mut input) {
-            Ok(record) => replay
-                .apply(record, offset == 0)
-                .map_err(|problem| problem.at(chunk, offset))?,
+            Ok(Ok(record)) => replay
+                .apply(record, chunk.start, offset)
+                .map_err(|what| chunk.damaged(offset, what))?,
+            Ok(Err(UnknownKind(kind))) => {
+                return Err(OpenError::NewerFormat {
+                    path: chunk.path.clone(),
+                    // A new entry kind comes with a new format, but this version cannot know which.
+                    found: DIRECTORY_FORMAT.max(u64::from(kind)),
+                    supported: DIRECTORY_FORMAT,
+                });
+            }
             Err(error) => match error.kind() {
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
                     return Ok((offset, Some(error)));
@@ -277,119 +233,36 @@ fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
     Ok(to - from)
 }
 
-struct CountingReader<R> {
-    input: R,
-    count: u64,
-}
-
-impl<R: Read> Read for CountingReader<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.input.read(buffer)?;
-        self.count += u64::try_from(read).unwrap_or(0);
-        Ok(read)
-    }
-}
-
-/// Why a record that decodes is still invalid.
-enum Problem {
-    Damage(String),
-    Newer(u8),
-}
-
-impl Problem {
-    fn at(self, chunk: &Chunk, offset: u64) -> OpenError {
-        match self {
-            Self::Damage(what) => chunk.damaged(offset, what),
-            Self::Newer(kind) => OpenError::NewerFormat {
-                path: chunk.path.clone(),
-                // The newer format number is unknown, so report the entry kind in its place.
-                found: DIRECTORY_FORMAT.max(u64::from(kind)),
-                supported: DIRECTORY_FORMAT,
-            },
-        }
-    }
-}
-
-impl From<Violation> for Problem {
-    fn from(violation: Violation) -> Self {
-        Self::Damage(violation)
-    }
-}
-
-/// Replays records, and checks them against the log's invariants.
+/// Replays the records of consecutive chunks.
 struct Replay {
-    /// The view, and the last entry in removed chunks; `None` before the first record. The same view type
-    /// checks the writes of a running store.
-    view: Option<(LogView, Option<Position>)>,
+    /// The index, and the last entry in removed chunks; `None` before the first record.
+    log: Option<(LogIndex, Option<Position>)>,
     tail_bytes: usize,
 }
 
 impl Replay {
-    fn apply(&mut self, record: Record, is_first: bool) -> Result<(), Problem> {
-        let action = match record {
-            WALRecord::Checkpoint(checkpoint) => {
-                let state = LogState {
-                    vote: checkpoint.vote().map(|vote| vote.0),
-                    committed: checkpoint.committed().map(|position| position.0),
-                    purged: checkpoint.purged().map(|position| position.0),
-                    last: checkpoint.last().map(|position| position.0),
-                };
-                return self.checkpoint(state, is_first);
+    /// Applies the record at `offset` in the chunk that begins at `start`.
+    fn apply(&mut self, record: Record, start: u64, offset: u64) -> Result<(), Violation> {
+        let (index, _) = match (&record, offset, &mut self.log) {
+            (Record::Checkpoint(state), 0, log) => {
+                log.get_or_insert_with(|| (LogIndex::new(*state, self.tail_bytes), state.last))
             }
-            WALRecord::Action(action) => action,
+            (Record::Checkpoint(_), ..) => {
+                return Err("a checkpoint appears in the middle of a chunk".to_owned());
+            }
+            (_, 1.., Some(log)) => log,
+            _ => return Err("it does not begin with a checkpoint".to_owned()),
         };
-        let Some((view, _)) = self.view.as_mut().filter(|_| !is_first) else {
-            return Err(Problem::Damage("it does not begin with a checkpoint".to_owned()));
-        };
-        match action {
-            RaftLogAction::SaveVote(vote) => drop(view.save_vote(vote.0)?),
-            RaftLogAction::Append(position, payload) => {
-                let entry = to_entry(position, payload).map_err(|UnknownKind(kind)| Problem::Newer(kind))?;
-                view.append(vec![entry], 0)?;
-            }
-            RaftLogAction::Commit(position) => {
-                let committed = Some(position.0);
-                if !view.save_committed(committed) && view.state().committed != committed {
-                    let what = format!("it commits {}, which the log does not hold", position.0);
-                    return Err(Problem::Damage(what));
-                }
-            }
-            RaftLogAction::TruncateAfter(keep) => {
-                drop(view.truncate_after(keep.map(|position| position.0))?);
-            }
-            RaftLogAction::PurgeUpto(upto) => drop(view.purge_upto(upto.0)?),
-        }
-        Ok(())
+        index.apply(record, start + offset)
     }
 
-    fn checkpoint(&mut self, state: LogState, is_first: bool) -> Result<(), Problem> {
-        if !is_first {
-            return Err(Problem::Damage(
-                "a checkpoint appears in the middle of a chunk".to_owned(),
-            ));
-        }
-        match &self.view {
-            // The entries up to `state.last` were in chunks that have been removed.
-            None => {
-                let first = state.last.map_or(0, |last| last.index.0.saturating_add(1));
-                let view = LogView::new(state, first, Vec::new(), self.tail_bytes);
-                self.view = Some((view, state.last));
-                Ok(())
-            }
-            Some((view, _)) if view.state() == state => Ok(()),
-            Some((view, _)) => Err(Problem::Damage(format!(
-                "its checkpoint {state:?} contradicts the chunks before it, {:?}",
-                view.state()
-            ))),
-        }
-    }
-
-    /// Returns the final view. Fails if a removed chunk had entries that were not purged.
-    fn finish(self, first: &Chunk) -> Result<LogView, OpenError> {
-        let Some((view, removed)) = self.view else {
-            let view = LogView::new(LogState::default(), 0, Vec::new(), self.tail_bytes);
-            return Ok(view);
+    /// Returns the final view and index. Fails if a removed chunk had entries that were not purged.
+    fn finish(self, first: Option<&Chunk>) -> Result<(LogView, LogIndex), OpenError> {
+        let (Some((mut index, removed)), Some(first)) = (self.log, first) else {
+            let mut index = LogIndex::new(LogState::default(), self.tail_bytes);
+            return Ok((index.take_view(), index));
         };
+        let view = index.take_view();
         if removed > view.state().purged {
             let what = "the chunks before it are missing, but their entries were not purged";
             return Err(first.damaged(0, what));
@@ -399,7 +272,7 @@ impl Replay {
             let what = format!("entries are missing between {next:?} and {}", view.first());
             return Err(first.damaged(0, what));
         }
-        Ok(view)
+        Ok((view, index))
     }
 }
 

@@ -1,66 +1,51 @@
-//! The log on disk: raft-log, driven by one thread that batches queued writes into one flush.
+//! The log on disk. One thread takes a batch from the queue, writes its records and syncs them.
 //!
 //! Writes reach the disk in queue order, and a batch is acknowledged after one fdatasync. Any error ends the
-//! thread; nothing is retried. raft-log writes and flushes on its own thread, and its own batching is
-//! disabled by a wait of zero, so the batching here needs no timer.
-//!
-//! The newest entries are read from an in-memory tail, not from here. That tail is at least as large as a
-//! chunk (one log file), so all reads here are of closed chunks, and raft-log's cache is disabled. This
-//! avoids a problem: raft-log serves the open chunk only from its cache, which may evict an entry that was
-//! appended after a truncation if its position is below that of a truncated entry.
+//! thread; nothing is retried. Only reads of entries that have left the in-memory tail come here, and those
+//! entries are durable.
 
 use std::io;
+use std::iter;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
-use std::time::Duration;
 
 use quorate_types::Position;
-use raft_log::api::raft_log_writer::RaftLogWriter;
-use raft_log::{Config, RaftLog, chunked_wal};
 use tokio::time::Instant;
 
-use super::record::{LogPosition, LogTypes, LogVote, UnknownKind, from_entry, to_entry};
+use super::chunks::{ChunkFiles, list_chunks};
+use super::log_index::LogIndex;
+use super::record::Record;
 use crate::error::{OpenError, StoreFault};
 use crate::log_queue::{Batch, Job, LogQueue, WriterAction};
-use crate::log_view::Write;
+use crate::log_view::{Violation, Write};
 use crate::store::Entry;
 
 pub(super) struct DiskLog {
-    log: RaftLog<LogTypes>,
+    files: ChunkFiles,
+    index: LogIndex,
+    chunk_bytes: u64,
     path: PathBuf,
 }
 
 impl DiskLog {
-    /// Opens a log that has already been checked for damage, and makes its first chunk durable.
-    pub(super) fn open(path: &Path, chunk_bytes: usize) -> Result<Self, OpenError> {
-        let config = Config {
-            wal: chunked_wal::Config {
-                dir: path.to_string_lossy().into_owned(),
-                // The buffer for sequential reads on opening. The default is 64 MiB per chunk.
-                read_buffer_size: Some(256 * 1024),
-                chunk_max_records: None,
-                chunk_max_size: Some(chunk_bytes),
-                // Any unfinished write has already been truncated.
-                truncate_incomplete_record: Some(false),
-                flush_batch_wait: Some(Duration::ZERO),
-                flush_batch_max_items: None,
-                flush_queue_max_bytes: None,
-            },
-            log_cache_max_items: Some(0),
-            log_cache_capacity: Some(0),
-        };
+    /// Opens a log that has passed inspection and has no unfinished write. Makes all of it durable, because a
+    /// killed process may have written records without syncing them.
+    pub(super) fn open(path: &Path, index: LogIndex, chunk_bytes: usize) -> Result<Self, OpenError> {
         let io_error = |error| OpenError::io("opening the log in", path, error);
         let mut log = Self {
-            log: RaftLog::open(Arc::new(config)).map_err(io_error)?,
+            files: ChunkFiles::open(path, list_chunks(path)?).map_err(io_error)?,
+            index,
+            chunk_bytes: chunk_bytes as u64,
             path: path.to_owned(),
         };
+        if log.bytes() == 0 {
+            log.begin_chunk().map_err(io_error)?;
+        }
         log.sync().map_err(io_error)?;
         Ok(log)
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.log.on_disk_size()
+        self.files.bytes()
     }
 
     /// Executes batches from `log_queue` until the store is closed or fails.
@@ -72,8 +57,6 @@ impl DiskLog {
                     if let Err(fault) = self.flush(committed) {
                         log_queue.fail(fault);
                     }
-                    // Join raft-log's thread before reporting the store as closed.
-                    drop(self);
                     return log_queue.closed();
                 }
                 WriterAction::Batch(mut batch) => {
@@ -110,59 +93,74 @@ impl DiskLog {
     }
 
     fn apply(&mut self, write: &Write) -> Result<(), StoreFault> {
-        let written = match write {
-            Write::Append(entries) => self.log.append(entries.iter().map(from_entry)),
-            Write::Vote(vote) => self.log.save_vote(LogVote(*vote)),
+        match write {
+            Write::Append(entries) => entries
+                .iter()
+                .try_for_each(|entry| self.add(Record::Entry(entry.clone()))),
+            Write::Vote(vote) => self.add(Record::Vote(*vote)),
             Write::Truncate { keep, is_verified } => {
                 self.check_position(keep.filter(|_| !is_verified))?;
-                self.log.truncate(next_index(*keep))
+                self.add(Record::TruncateAfter(*keep))
             }
             Write::Purge { upto, is_verified } => {
                 self.check_position(Some(*upto).filter(|_| !is_verified))?;
-                self.log.purge(LogPosition(*upto))
+                self.add(Record::PurgeUpto(*upto))
             }
             Write::Restart { at, keep } => {
-                // The log restarts after a snapshot at `at`. Truncate first: a purge would keep an
-                // uncommitted entry of a later term as raft-log's last position, and the next append would
-                // not follow its index.
-                let last = self.log.log_state().last().map(|last| last.0);
-                let truncated = match last > Some(*at) {
-                    true => self.log.truncate(next_index(*keep)).map(drop),
-                    false => Ok(()),
-                };
-                truncated.and_then(|()| self.log.purge(LogPosition(*at)))
+                // In format 1, a purge never lowers the last position. So an uncommitted tail from a later
+                // term needs its own truncation.
+                if self.index.state().last > Some(*at) {
+                    self.add(Record::TruncateAfter(*keep))?;
+                }
+                self.add(Record::PurgeUpto(*at))
             }
-        };
-        written.map(drop).map_err(|error| self.failed(error))
+        }
+    }
+
+    /// Adds a record, and begins the next chunk if that fills the last one.
+    fn add(&mut self, record: Record) -> Result<(), StoreFault> {
+        self.push(record)
+            .map_err(|violation| StoreFault::invariant(&violation))?;
+        if self.files.last_chunk_bytes() >= self.chunk_bytes {
+            self.begin_chunk().map_err(|error| self.failed(error))?;
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, record: Record) -> Result<(), Violation> {
+        let offset = self.files.end();
+        self.files.push(&record);
+        self.index.apply(record, offset)
+    }
+
+    fn begin_chunk(&mut self) -> io::Result<()> {
+        self.files.add_chunk()?;
+        self.push(Record::Checkpoint(self.index.state()))
+            .map_err(io::Error::other)
     }
 
     /// Writes the commit position, and makes all applied writes durable.
     fn flush(&mut self, committed: Option<Position>) -> Result<(), StoreFault> {
-        if let Some(committed) = committed.map(LogPosition) {
-            let written = self.log.commit(committed);
-            written.map_err(|error| self.failed(error))?;
+        if let Some(committed) = committed {
+            self.add(Record::Commit(committed))?;
         }
         self.sync().map_err(|error| self.failed(error))
     }
 
+    /// A chunk is removed only once the purge that covers it, and the next chunk's checkpoint, are durable.
     fn sync(&mut self) -> io::Result<()> {
-        let (sender, receiver) = sync_channel(1);
-        let flushed = self
-            .log
-            .flush(true, Some(sender))
-            .and_then(|()| match receiver.recv() {
-                Ok(result) => result,
-                Err(_) => Err(io::Error::other("raft-log's thread ended")),
-            });
-        flushed.map_err(|error| self.first_error(error))
+        self.files.sync()?;
+        self.files.remove(iter::from_fn(|| self.index.pop_purged_chunk()))
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StoreFault> {
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
-        // raft-log's map does not accept a reversed range.
-        for read in self.log.read(from, to.max(from)) {
-            let (position, payload) = read.map_err(|error| self.unreadable(from, Some(error)))?;
-            let entry = to_entry(position, payload).map_err(|UnknownKind(_)| self.unreadable(from, None))?;
+        let mut reader = self.files.reader();
+        for (index, offset) in self.index.entries(from, to) {
+            let entry = match reader.read(offset) {
+                Ok(Ok(Record::Entry(entry))) if entry.position.index.0 == index => entry,
+                other => return Err(self.unreadable(index, other.err())),
+            };
             bytes = bytes.saturating_add(entry.payload.len());
             if bytes > bytes_max && !entries.is_empty() {
                 break;
@@ -173,7 +171,7 @@ impl DiskLog {
     }
 
     /// Checks that the entry at this index, if there is one, has exactly this position. Not called for
-    /// entries that the tail has verified, which may be in the open chunk.
+    /// entries that the tail has verified, which may not be written yet.
     fn check_position(&self, position: Option<Position>) -> Result<(), StoreFault> {
         let Some(position) = position else {
             return Ok(());
@@ -189,12 +187,7 @@ impl DiskLog {
     }
 
     fn failed(&self, error: io::Error) -> StoreFault {
-        StoreFault::disk("writing the log", &self.path, self.first_error(error))
-    }
-
-    /// The error that ended raft-log's thread, if it has ended; otherwise `error`.
-    fn first_error(&self, error: io::Error) -> io::Error {
-        self.log.wait_worker_idle().err().unwrap_or(error)
+        StoreFault::disk("writing the log", &self.path, error)
     }
 
     fn unreadable(&self, index: u64, cause: Option<io::Error>) -> StoreFault {
@@ -205,8 +198,4 @@ impl DiskLog {
         );
         StoreFault::damage(message, cause)
     }
-}
-
-fn next_index(position: Option<Position>) -> u64 {
-    position.map_or(0, |position| position.index.0.saturating_add(1))
 }

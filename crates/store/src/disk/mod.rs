@@ -1,9 +1,11 @@
-//! The store on disk: a raft-log log, snapshot files, and metadata in sled and in a text file.
+//! The store on disk: the log, snapshot files, and metadata in sled and in a text file.
 
+mod chunks;
 mod directory;
 mod files;
 mod inspect;
 mod log;
+mod log_index;
 mod metadata_db;
 mod misplaced;
 mod offline;

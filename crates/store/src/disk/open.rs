@@ -63,8 +63,7 @@ pub(super) fn check_directory(
     };
     let known = reconcile(directory, file.as_ref(), stored.identity.take())?;
     let was_opened = known.as_ref().is_some_and(|known| known.boots > 0);
-    let tail_bytes = options.tail_bytes.max(options.chunk_bytes);
-    let log = inspect(&directory.log, was_opened, tail_bytes)?;
+    let log = inspect(&directory.log, was_opened, options.tail_bytes)?;
     let snapshots = scan(&directory.snapshots)
         .map_err(|error| OpenError::io("reading the snapshots in", &directory.snapshots, error))?;
     if known.is_none() && (log.view.state() != LogState::default() || !snapshots.is_empty()) {
@@ -91,7 +90,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         known,
         log: Inspected {
             view,
-            bytes,
+            index,
             unfinished,
         },
         snapshots,
@@ -114,8 +113,8 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         let truncated = unfinished.truncate();
         truncated.map_err(|error| OpenError::io("truncating", &unfinished.path, error))?;
     }
-    let log = DiskLog::open(&directory.log, options.chunk_bytes)?;
-    tracing::debug!(bytes, "opened the log");
+    let log = DiskLog::open(&directory.log, index, options.chunk_bytes)?;
+    tracing::debug!(bytes = log.bytes(), "opened the log");
     for (path, error) in &snapshots.damaged {
         tracing::warn!(path = %path.display(), %error, "setting a damaged snapshot aside; the log still has the entries needed to rebuild the state");
     }

@@ -5,7 +5,7 @@
 pub struct DiskOptions {
     /// A log chunk is closed when it reaches this size. Disk space is freed in whole chunks.
     pub chunk_bytes: usize,
-    /// How many bytes of the newest entries stay in memory. At least `chunk_bytes` are kept.
+    /// Bytes of the newest entries that stay in memory.
     pub tail_bytes: usize,
 }
 

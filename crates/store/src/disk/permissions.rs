@@ -1,7 +1,6 @@
 //! Creates directories and files that only their owner can use: they hold all data and the auth token secret.
 //!
-//! raft-log and sled create their files with the process's umask, so only the enclosing directories protect
-//! those files.
+//! sled creates its files with the process's umask, so the directory around them protects those.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -19,6 +18,10 @@ pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
 
 pub(super) fn create_file(path: &Path) -> io::Result<File> {
     options().truncate(true).open(path)
+}
+
+pub(super) fn create_new(path: &Path) -> io::Result<File> {
+    options().read(true).create_new(true).open(path)
 }
 
 /// Whether all users may enter this directory.

@@ -1,162 +1,234 @@
-//! The encoding of positions, votes and payloads inside raft-log's records.
-//!
-//! A payload's length has its own checksum. raft-log truncates a record that extends past the end of the file
-//! as an unfinished write, so a flipped bit in a length must never look like one.
+//! The encoding of the log's records.
 //!
 //! ```text
-//! position  term u64 | leader u64 | index u64
-//! vote      term u64 | node u64 | committed u8
-//! payload   kind u8 | length u32 | crc u32 of these 5 bytes | bytes
+//! record      type u32 | body | 0 u32 | crc u32 of the type and the body
+//! type 0      vote
+//! type 1      position | payload
+//! type 2      position that is committed
+//! type 3      optional position after which entries are truncated
+//! type 4      position up to which entries are purged
+//! type 5      1 u8 | optional vote | optional last, committed and purged positions | 0 u8
+//! position    term u64 | leader u64 | index u64
+//! vote        term u64 | node u64 | committed u8
+//! payload     kind u8 | length u32 | crc u32 of these 5 bytes | bytes
+//! optional    0 u8, or 1 u8 | value
 //! ```
 //!
 //! All numbers are big-endian. This is the layout of directory format 1.
+//!
+//! A payload's length has its own checksum. A record that extends past the end of the file is truncated as an
+//! unfinished write, so a flipped bit in a length must never look like one.
 
-use std::io::{self, Read, Write};
-use std::sync::mpsc::SyncSender;
+use std::io::{self, Read};
 
-use bytes::Bytes;
 use quorate_types::{Index, NodeId, Position, Term};
-use raft_log::codeq::{Decode, Encode};
 
 use crate::limits::ENTRY_BYTES_MAX;
-use crate::store::{Entry, EntryKind, Vote};
+use crate::store::{Entry, EntryKind, LogState, Vote};
 
-pub(super) type Record = raft_log::RaftLogRecord<LogTypes>;
+const CHECKPOINT_VERSION: u8 = 1;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct LogTypes;
-
-impl raft_log::Types for LogTypes {
-    type LogId = LogPosition;
-    type LogPayload = Payload;
-    type Vote = LogVote;
-    type Callback = SyncSender<io::Result<()>>;
-    type UserData = ();
-
-    fn log_index(position: &LogPosition) -> u64 {
-        position.0.index.0
-    }
-
-    fn payload_size(payload: &Payload) -> u64 {
-        u64::try_from(payload.bytes.len()).unwrap_or(u64::MAX)
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LogPosition(pub(super) Position);
-
-/// A totally ordered vote. raft-log needs only a partial order; with this one, its check accepts exactly the
-/// votes that Raft accepts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LogVote(pub(super) Vote);
-
-/// An entry's payload. The kind stays a raw number until the record's checksum has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Payload {
-    kind: u8,
-    bytes: Bytes,
+pub(super) enum Record {
+    Vote(Vote),
+    Entry(Entry),
+    Commit(Position),
+    TruncateAfter(Option<Position>),
+    PurgeUpto(Position),
+    /// The first record of every chunk: the state after all earlier chunks.
+    Checkpoint(LogState),
 }
 
-pub(super) fn from_entry(entry: &Entry) -> (LogPosition, Payload) {
+/// An intact entry of a kind that this version does not know.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct UnknownKind(pub(super) u8);
+
+impl Record {
+    /// Appends the record to `out`.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        match self {
+            Self::Vote(vote) => {
+                out.extend(0_u32.to_be_bytes());
+                put_vote(out, *vote);
+            }
+            Self::Entry(entry) => {
+                out.extend(1_u32.to_be_bytes());
+                put_entry(out, entry);
+            }
+            Self::Commit(position) => {
+                out.extend(2_u32.to_be_bytes());
+                put_position(out, *position);
+            }
+            Self::TruncateAfter(keep) => {
+                out.extend(3_u32.to_be_bytes());
+                put_optional(out, *keep, put_position);
+            }
+            Self::PurgeUpto(position) => {
+                out.extend(4_u32.to_be_bytes());
+                put_position(out, *position);
+            }
+            Self::Checkpoint(state) => {
+                out.extend(5_u32.to_be_bytes());
+                out.push(CHECKPOINT_VERSION);
+                put_optional(out, state.vote, put_vote);
+                for position in [state.last, state.committed, state.purged] {
+                    put_optional(out, position, put_position);
+                }
+                out.push(0);
+            }
+        }
+        let checksum = u64::from(crc32fast::hash(&out[start..]));
+        out.extend(checksum.to_be_bytes());
+    }
+
+    /// Reads exactly one record. Fails with `UnexpectedEof` if the input ends within it, and with
+    /// `InvalidData` if it is damaged.
+    pub(super) fn decode(input: impl Read) -> io::Result<Result<Self, UnknownKind>> {
+        let crc = crc32fast::Hasher::new();
+        let mut fields = Fields { input, crc };
+        let record = match u32::from_be_bytes(fields.array()?) {
+            0 => Ok(Self::Vote(fields.vote()?)),
+            1 => fields.entry()?.map(Self::Entry),
+            2 => Ok(Self::Commit(fields.position()?)),
+            3 => Ok(Self::TruncateAfter(fields.optional(Fields::position)?)),
+            4 => Ok(Self::PurgeUpto(fields.position()?)),
+            5 => Ok(Self::Checkpoint(fields.checkpoint()?)),
+            _ => return Err(damaged("a record has an invalid type")),
+        };
+        let checksum = u64::from(fields.crc.clone().finalize());
+        match fields.number()? == checksum {
+            true => Ok(record),
+            false => Err(damaged("the checksum of a record does not match")),
+        }
+    }
+}
+
+fn put_position(out: &mut Vec<u8>, position: Position) {
+    for number in [position.term.0, position.leader.0, position.index.0] {
+        out.extend(number.to_be_bytes());
+    }
+}
+
+fn put_vote(out: &mut Vec<u8>, vote: Vote) {
+    out.extend(vote.term.0.to_be_bytes());
+    out.extend(vote.node.0.to_be_bytes());
+    out.push(vote.committed.into());
+}
+
+fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     let kind = match entry.kind {
         EntryKind::Blank => 1,
         EntryKind::Command => 2,
         EntryKind::Membership => 3,
     };
-    let bytes = entry.payload.clone();
-    (LogPosition(entry.position), Payload { kind, bytes })
+    // The view rejects a payload above `ENTRY_BYTES_MAX`.
+    let length = u32::try_from(entry.payload.len()).unwrap_or(u32::MAX);
+    let [a, b, c, d] = length.to_be_bytes();
+    let head = [kind, a, b, c, d];
+    put_position(out, entry.position);
+    out.extend(head);
+    out.extend(crc32fast::hash(&head).to_be_bytes());
+    out.extend_from_slice(&entry.payload);
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct UnknownKind(pub(super) u8);
-
-pub(super) fn to_entry(position: LogPosition, payload: Payload) -> Result<Entry, UnknownKind> {
-    let kind = match payload.kind {
-        1 => EntryKind::Blank,
-        2 => EntryKind::Command,
-        3 => EntryKind::Membership,
-        other => return Err(UnknownKind(other)),
-    };
-    Ok(Entry {
-        position: position.0,
-        kind,
-        payload: payload.bytes,
-    })
-}
-
-impl Encode for LogPosition {
-    fn encode<W: Write>(&self, mut out: W) -> io::Result<usize> {
-        let Position { term, leader, index } = self.0;
-        Ok(term.0.encode(&mut out)? + leader.0.encode(&mut out)? + index.0.encode(&mut out)?)
+fn put_optional<T>(out: &mut Vec<u8>, value: Option<T>, put: fn(&mut Vec<u8>, T)) {
+    out.push(value.is_some().into());
+    if let Some(value) = value {
+        put(out, value);
     }
 }
 
-impl Decode for LogPosition {
-    fn decode<R: Read>(mut input: R) -> io::Result<Self> {
-        Ok(Self(Position {
-            term: Term(u64::decode(&mut input)?),
-            leader: NodeId(u64::decode(&mut input)?),
-            index: Index(u64::decode(&mut input)?),
-        }))
-    }
+/// Reads the fields of one record, and computes their checksum.
+struct Fields<R> {
+    input: R,
+    crc: crc32fast::Hasher,
 }
 
-impl Encode for LogVote {
-    fn encode<W: Write>(&self, mut out: W) -> io::Result<usize> {
-        let Vote {
-            term,
-            node,
-            committed,
-        } = self.0;
-        Ok(term.0.encode(&mut out)? + node.0.encode(&mut out)? + u8::from(committed).encode(&mut out)?)
+impl<R: Read> Fields<R> {
+    fn fill(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+        self.input.read_exact(bytes)?;
+        self.crc.update(bytes);
+        Ok(())
     }
-}
 
-impl Decode for LogVote {
-    fn decode<R: Read>(mut input: R) -> io::Result<Self> {
-        Ok(Self(Vote {
-            term: Term(u64::decode(&mut input)?),
-            node: NodeId(u64::decode(&mut input)?),
-            committed: match u8::decode(&mut input)? {
-                0 => false,
-                1 => true,
-                _ => return Err(damaged("a vote has an invalid committed flag")),
-            },
-        }))
+    fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes)?;
+        Ok(bytes)
     }
-}
 
-impl Encode for Payload {
-    fn encode<W: Write>(&self, mut out: W) -> io::Result<usize> {
-        let length = u32::try_from(self.bytes.len()).map_err(io::Error::other)?;
-        let [a, b, c, d] = length.to_be_bytes();
-        let head = [self.kind, a, b, c, d];
-        out.write_all(&head)?;
-        out.write_all(&crc32fast::hash(&head).to_be_bytes())?;
-        out.write_all(&self.bytes)?;
-        Ok(9 + self.bytes.len())
+    fn number(&mut self) -> io::Result<u64> {
+        self.array().map(u64::from_be_bytes)
     }
-}
 
-impl Decode for Payload {
-    fn decode<R: Read>(mut input: R) -> io::Result<Self> {
-        let (mut head, mut crc) = ([0; 5], [0; 4]);
-        input.read_exact(&mut head)?;
-        input.read_exact(&mut crc)?;
-        if crc != crc32fast::hash(&head).to_be_bytes() {
+    fn flag(&mut self) -> io::Result<bool> {
+        match self.array()? {
+            [0] => Ok(false),
+            [1] => Ok(true),
+            _ => Err(damaged("a record has an invalid flag")),
+        }
+    }
+
+    fn optional<T>(&mut self, read: fn(&mut Self) -> io::Result<T>) -> io::Result<Option<T>> {
+        self.flag()?.then(|| read(self)).transpose()
+    }
+
+    fn position(&mut self) -> io::Result<Position> {
+        Ok(Position {
+            term: Term(self.number()?),
+            leader: NodeId(self.number()?),
+            index: Index(self.number()?),
+        })
+    }
+
+    fn vote(&mut self) -> io::Result<Vote> {
+        Ok(Vote {
+            term: Term(self.number()?),
+            node: NodeId(self.number()?),
+            committed: self.flag()?,
+        })
+    }
+
+    fn entry(&mut self) -> io::Result<Result<Entry, UnknownKind>> {
+        let position = self.position()?;
+        let head @ [kind, a, b, c, d] = self.array()?;
+        if self.array()? != crc32fast::hash(&head).to_be_bytes() {
             return Err(damaged("the checksum of a payload's length does not match"));
         }
-        let [kind, a, b, c, d] = head;
         let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
         if length > ENTRY_BYTES_MAX {
             return Err(damaged("a payload is longer than its limit"));
         }
-        let mut bytes = vec![0; length];
-        input.read_exact(&mut bytes)?;
-        Ok(Self {
+        let mut payload = vec![0; length];
+        self.fill(&mut payload)?;
+        let kind = match kind {
+            1 => EntryKind::Blank,
+            2 => EntryKind::Command,
+            3 => EntryKind::Membership,
+            other => return Ok(Err(UnknownKind(other))),
+        };
+        Ok(Ok(Entry {
+            position,
             kind,
-            bytes: bytes.into(),
-        })
+            payload: payload.into(),
+        }))
+    }
+
+    fn checkpoint(&mut self) -> io::Result<LogState> {
+        if self.array()? != [CHECKPOINT_VERSION] {
+            return Err(damaged("a checkpoint has an invalid version"));
+        }
+        let state = LogState {
+            vote: self.optional(Self::vote)?,
+            last: self.optional(Self::position)?,
+            committed: self.optional(Self::position)?,
+            purged: self.optional(Self::position)?,
+        };
+        match self.array()? {
+            [0] => Ok(state),
+            _ => Err(damaged("a checkpoint does not end with zero")),
+        }
     }
 }
 
@@ -166,100 +238,109 @@ fn damaged(what: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use raft_log::RaftLogAction;
+    use std::ops::Range;
 
     use super::*;
     use crate::log_view::ENTRY_OVERHEAD_BYTES;
     use crate::log_view::sample::{at, entry};
 
-    fn hex(record: &Record) -> String {
+    /// Where an entry's record has the payload's kind, length and their checksum.
+    const PAYLOAD_HEAD: Range<usize> = 28..37;
+
+    fn encoded(record: &Record) -> Vec<u8> {
         let mut bytes = Vec::new();
-        assert_eq!(record.encode(&mut bytes).unwrap(), bytes.len());
-        assert_eq!(Record::decode(bytes.as_slice()).unwrap(), *record);
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+        record.encode(&mut bytes);
+        assert_eq!(Record::decode(bytes.as_slice()).unwrap().as_ref(), Ok(record));
+        bytes
+    }
+
+    /// An entry's record with this kind and length, and valid checksums.
+    fn with_head(head: [u8; 5]) -> Vec<u8> {
+        let mut bytes = encoded(&Record::Entry(entry(3, 7)));
+        bytes.truncate(PAYLOAD_HEAD.start);
+        bytes.extend(head);
+        bytes.extend(crc32fast::hash(&head).to_be_bytes());
+        bytes.extend(u64::from(crc32fast::hash(&bytes)).to_be_bytes());
+        bytes
     }
 
     #[test]
     fn record_encoding_matches_the_golden_bytes() {
-        let (position, payload) = from_entry(&entry(3, 7));
-        let vote = LogVote(Vote {
+        let vote = Vote {
             term: Term(2),
             node: NodeId(5),
             committed: true,
-        });
+        };
+        let state = LogState {
+            vote: Some(vote),
+            last: Some(at(3, 7)),
+            committed: Some(at(2, 6)),
+            purged: Some(at(1, 4)),
+        };
         // Computed independently, with Python's struct and zlib.
         let cases = [
             (
-                "an entry",
-                RaftLogAction::Append(position, payload),
+                Record::Entry(entry(3, 7)),
                 "000000010000000000000003000000000000000100000000000000070200000009c53e1c\
                  d9656e74727920332f3700000000ef931141",
             ),
             (
-                "a vote",
-                RaftLogAction::SaveVote(vote),
+                Record::Vote(vote),
                 "000000000000000000000002000000000000000501000000004f81d165",
             ),
             (
-                "a commit",
-                RaftLogAction::Commit(LogPosition(at(3, 7))),
+                Record::Commit(at(3, 7)),
                 "0000000200000000000000030000000000000001000000000000000700000000ca938bd0",
             ),
+            (Record::TruncateAfter(None), "000000030000000000ed0fa4de"),
             (
-                "a truncation",
-                RaftLogAction::TruncateAfter(None),
-                "000000030000000000ed0fa4de",
-            ),
-            (
-                "a purge",
-                RaftLogAction::PurgeUpto(LogPosition(at(3, 7))),
+                Record::PurgeUpto(at(3, 7)),
                 "0000000400000000000000030000000000000001000000000000000700000000a148e776",
             ),
+            (
+                Record::Checkpoint(state),
+                "000000050101000000000000000200000000000000050101000000000000000300000000\
+                 000000010000000000000007010000000000000002000000000000000100000000000000\
+                 06010000000000000001000000000000000100000000000000040000000000929f2134",
+            ),
         ];
-        for (name, action, want) in cases {
-            assert_eq!(hex(&Record::Action(action)), want, "{name}");
+        for (record, want) in cases {
+            let hex: String = encoded(&record)
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect();
+            assert_eq!(hex, want, "{record:?}");
         }
     }
 
     #[test]
     fn encoded_entry_size_is_payload_plus_entry_overhead_bytes() {
-        let (position, payload) = from_entry(&entry(3, 7));
-        let mut bytes = Vec::new();
-        Record::Action(RaftLogAction::Append(position, payload))
-            .encode(&mut bytes)
-            .unwrap();
+        let bytes = encoded(&Record::Entry(entry(3, 7)));
         assert_eq!(bytes.len(), entry(3, 7).payload.len() + ENTRY_OVERHEAD_BYTES);
     }
 
     #[test]
     fn no_flipped_bit_in_a_length_makes_a_payload_look_cut_off() {
-        let (_, payload) = from_entry(&entry(3, 7));
-        let mut bytes = Vec::new();
-        payload.encode(&mut bytes).unwrap();
-        for bit in 0..9 * 8 {
+        let bytes = encoded(&Record::Entry(entry(3, 7)));
+        for bit in PAYLOAD_HEAD.start * 8..PAYLOAD_HEAD.end * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let error = Payload::decode(flipped.as_slice()).unwrap_err();
+            let error = Record::decode(flipped.as_slice()).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "bit {bit}");
         }
     }
 
     #[test]
     fn huge_length_is_rejected_before_allocating() {
-        let head = [2, 0xff, 0xff, 0xff, 0xff];
-        let bytes = [&head[..], &crc32fast::hash(&head).to_be_bytes()].concat();
-        let error = Payload::decode(bytes.as_slice()).unwrap_err();
+        let error = Record::decode(with_head([2, 0xff, 0xff, 0xff, 0xff]).as_slice()).unwrap_err();
         assert!(error.to_string().contains("longer than its limit"), "{error}");
     }
 
     #[test]
-    fn unknown_entry_kind_is_reported() {
-        let payload = Payload {
-            kind: 9,
-            bytes: Bytes::new(),
-        };
-        assert_eq!(to_entry(LogPosition(at(1, 1)), payload), Err(UnknownKind(9)));
+    fn unknown_entry_kind_is_reported_only_in_an_intact_record() {
+        let mut bytes = with_head([9, 0, 0, 0, 0]);
+        assert_eq!(Record::decode(bytes.as_slice()).unwrap(), Err(UnknownKind(9)));
+        bytes[10] ^= 1;
+        assert!(Record::decode(bytes.as_slice()).is_err());
     }
 }

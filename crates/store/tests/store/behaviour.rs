@@ -194,9 +194,7 @@ async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(storage: Storage)
 
 async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Storage) {
     // A deposed leader's entries of term 5 are replaced by older ones of term 3 that a later leader still
-    // had. The raft-log crate orders its cache by position, so it could lose track of the replacements. With
-    // 5 replacements they share a log file with the truncation record; with 60 they continue into the next
-    // file.
+    // had. With few entries, they share a chunk with the truncation; with many, they continue into the next.
     let mut store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     for (term, count) in [(5, 5), (15, 60)] {

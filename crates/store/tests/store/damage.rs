@@ -118,6 +118,55 @@ async fn torn_write_is_truncated_and_the_log_continues() {
 }
 
 #[tokio::test]
+async fn interrupted_start_of_a_chunk_is_repeated() {
+    // The last chunk has only a part of its checkpoint. It may also have an empty successor.
+    for (kept, zeros, successor) in [(0, 0, false), (0, 0, true), (30, 0, true), (0, 600, false)] {
+        let dir = populated_dir(None).await;
+        let log = dir.path().join("log");
+        let last = files(&log, ".wal").pop().unwrap();
+        let file = fs::OpenOptions::new().write(true).open(last).unwrap();
+        file.set_len(kept).unwrap();
+        file.set_len(kept + zeros).unwrap();
+        if successor {
+            fs::write(log.join("r-00_000_000_000_000_017_000.wal"), b"").unwrap();
+        }
+        let store = open(dir.path()).await.unwrap();
+        let mut want = read_all(&store).await;
+        assert_eq!(want.len(), 36, "the closed chunks are whole");
+        let more: Vec<_> = (36..80).map(|index| entry_of(2, index, 300)).collect();
+        append(&store, more.clone()).await.unwrap();
+        store.close().await;
+        want.extend(more);
+        assert_eq!(read_all(&open(dir.path()).await.unwrap()).await, want);
+    }
+}
+
+#[tokio::test]
+async fn interrupted_removal_of_purged_chunks_is_completed() {
+    let dir = populated_dir(None).await;
+    let log = dir.path().join("log");
+    let before = content(&log);
+    let store = open(dir.path()).await.unwrap();
+    write_snapshot(&store, Some(at(1, 30)), &records(5))
+        .await
+        .unwrap();
+    purge(&store, at(1, 30)).await.unwrap();
+    store.close().await;
+    let after = content(&log);
+    let removed: Vec<_> = before.iter().filter(|(path, _)| !path.exists()).collect();
+    assert_eq!(removed.len(), 2);
+    for left in [&removed[..], &removed[1..]] {
+        for (path, bytes) in left {
+            fs::write(path, bytes).unwrap();
+        }
+        let store = open(dir.path()).await.unwrap();
+        assert_eq!(read_all(&store).await.len(), 9);
+        store.close().await;
+        assert!(content(&log) == after);
+    }
+}
+
+#[tokio::test]
 async fn entry_damaged_while_the_store_runs_stops_it() {
     let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();

@@ -3,6 +3,7 @@
 
 mod behaviour;
 mod damage;
+mod earlier_releases;
 mod model;
 mod permissions;
 mod simulated;

@@ -1,12 +1,9 @@
 //! Tests of `inspect`, which checks the log on opening: every flipped bit, truncation and missing chunk file.
 #![allow(clippy::unwrap_used)]
 
-use raft_log::codeq::Encode;
-
 use super::*;
 use crate::DiskOptions;
 use crate::disk::DiskStore;
-use crate::disk::record::from_entry;
 use crate::log_view::Lookup;
 use crate::log_view::sample::{at, entries};
 use crate::store::{Entry, Store, Vote};
@@ -224,6 +221,27 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
     assert_eq!(read_log(&log).unwrap().1, [large(0), large(1)]);
 }
 
+#[tokio::test]
+async fn a_lost_sector_before_intact_ones_is_damage_even_in_the_last_batch() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = DiskStore::open(dir.path(), DiskOptions::default()).await.unwrap();
+    durable(|done| store.append(entries(1, 0..40), done)).await;
+    durable(|done| store.append(entries(1, 40..80), done)).await;
+    let log = dir.path().join("log");
+    let path = list_chunks(&log).unwrap().remove(0).path;
+    // The store is still open, so this is the file that a crash would leave.
+    let intact = fs::read(&path).unwrap();
+    store.close().await;
+    assert!(intact.len() > 8 * 512);
+    for from in (0..intact.len() - 512).step_by(512) {
+        let mut bytes = intact.clone();
+        bytes[from..from + 512].fill(0);
+        fs::write(&path, bytes).unwrap();
+        let found = read_log(&log);
+        assert!(matches!(found, Err(OpenError::LogDamaged { .. })), "from {from}");
+    }
+}
+
 /// A power cut can zero a last block that holds only a few bytes. Some checksums end with zeros anyway, and a
 /// flipped bit must not be mistaken for such a loss.
 #[tokio::test]
@@ -246,10 +264,8 @@ async fn a_zeroed_short_last_block_is_distinguished_from_a_flipped_bit() {
                 payload: payload.into(),
                 ..entries(1, 0..1).remove(0)
             };
-            let (position, payload) = from_entry(&entry);
             let mut chunk = before.clone();
-            let record: Record = WALRecord::Action(RaftLogAction::Append(position, payload));
-            record.encode(&mut chunk).unwrap();
+            Record::Entry(entry).encode(&mut chunk);
             chunk
         };
         let mut chunk = with_payload(2 * 512 + lost - with_payload(0).len());

@@ -1,0 +1,214 @@
+//! The log's files. Each chunk is named after the offset of its first byte in the whole log.
+//!
+//! [`inspect`](super::inspect) tells an unfinished write from damage by two rules that hold here:
+//!
+//! - A chunk is written only after its predecessor is durable.
+//! - A chunk only grows at its end. Overwriting prepared space would save the sync of the file's length, but
+//!   a power cut could then keep any of the last batch's sectors. That looks exactly like a lost sector among
+//!   acknowledged records.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use super::directory::sync_directory;
+use super::permissions;
+use super::record::{Record, UnknownKind};
+use crate::error::OpenError;
+
+/// The most memory that the write buffer keeps after a large batch.
+const BUFFER_BYTES_KEPT: usize = 1024 * 1024;
+
+/// A chunk, as found in the directory.
+pub(super) struct Chunk {
+    pub(super) path: PathBuf,
+    /// Offset of its first byte in the whole log.
+    pub(super) start: u64,
+    pub(super) bytes: u64,
+}
+
+/// The chunks in `directory`, oldest first.
+pub(super) fn list_chunks(directory: &Path) -> Result<Vec<Chunk>, OpenError> {
+    let io_error = |error| OpenError::io("reading", directory, error);
+    let mut chunks = Vec::new();
+    for file in fs::read_dir(directory).map_err(io_error)? {
+        let file = file.map_err(io_error)?;
+        let name = file.file_name();
+        let Some(name) = name.to_str().filter(|name| name.starts_with("r-")) else {
+            continue;
+        };
+        let bytes = file.metadata().map_err(io_error)?.len();
+        let path = file.path();
+        let digits: String = name.chars().filter(char::is_ascii_digit).collect();
+        match digits.parse().ok().filter(|start| file_name(*start) == name) {
+            Some(start) => chunks.push(Chunk { path, start, bytes }),
+            // Skipping this file could skip the newest entries.
+            None => {
+                return Err(OpenError::LogDamaged {
+                    path,
+                    offset: 0,
+                    what: "its name is not a valid chunk name".to_owned(),
+                });
+            }
+        }
+    }
+    chunks.sort_by_key(|chunk| chunk.start);
+    Ok(chunks)
+}
+
+/// For example `r-00_000_000_000_008_388_700.wal`.
+fn file_name(start: u64) -> String {
+    let mut digits = format!("{start:020}");
+    for at in (2..20).step_by(3).rev() {
+        digits.insert(at, '_');
+    }
+    format!("r-{digits}.wal")
+}
+
+/// The open chunks of a log. After an error they must be dropped, which writes nothing.
+pub(super) struct ChunkFiles {
+    directory: PathBuf,
+    /// By offset. They stay open, so that a read cannot fail for lack of file descriptors.
+    files: BTreeMap<u64, File>,
+    /// The offset up to which the files are written.
+    written: u64,
+    /// The records that follow `written`.
+    buffer: Vec<u8>,
+}
+
+impl ChunkFiles {
+    /// Opens chunks that end with a whole record, and removes the empty ones that a crash left after them.
+    pub(super) fn open(directory: &Path, mut chunks: Vec<Chunk>) -> io::Result<Self> {
+        while let Some(empty) = chunks.pop_if(|chunk| chunk.bytes == 0) {
+            fs::remove_file(empty.path)?;
+        }
+        // A removed chunk must not reappear once its predecessor has grown past its offset.
+        sync_directory(directory)?;
+        let mut files = BTreeMap::new();
+        for chunk in &chunks {
+            let file = File::options().read(true).write(true).open(&chunk.path)?;
+            files.insert(chunk.start, file);
+        }
+        Ok(Self {
+            directory: directory.to_owned(),
+            files,
+            written: chunks.last().map_or(0, |last| last.start + last.bytes),
+            buffer: Vec::new(),
+        })
+    }
+
+    /// The offset of the next record.
+    pub(super) fn end(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.files.keys().next().map_or(0, |start| self.end() - start)
+    }
+
+    pub(super) fn last_chunk_bytes(&self) -> u64 {
+        self.files
+            .keys()
+            .next_back()
+            .map_or(0, |start| self.end() - start)
+    }
+
+    /// Adds a record to the last chunk. It stays in memory until the next sync.
+    pub(super) fn push(&mut self, record: &Record) {
+        record.encode(&mut self.buffer);
+    }
+
+    /// Makes all records durable.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let Some((start, file)) = self.files.last_key_value() else {
+            return Ok(());
+        };
+        file.write_all_at(&self.buffer, self.written - start)?;
+        file.sync_data()?;
+        self.written = self.end();
+        self.buffer.clear();
+        self.buffer.shrink_to(BUFFER_BYTES_KEPT);
+        Ok(())
+    }
+
+    /// Makes all records durable, and adds an empty chunk whose name is durable too.
+    pub(super) fn add_chunk(&mut self) -> io::Result<()> {
+        self.sync()?;
+        let file = permissions::create_new(&self.directory.join(file_name(self.written)))?;
+        self.files.insert(self.written, file);
+        sync_directory(&self.directory)
+    }
+
+    /// Removes the chunks at these offsets, durably.
+    pub(super) fn remove(&mut self, starts: impl Iterator<Item = u64>) -> io::Result<()> {
+        let before = self.files.len();
+        for start in starts {
+            fs::remove_file(self.directory.join(file_name(start)))?;
+            self.files.remove(&start);
+        }
+        match self.files.len() < before {
+            true => sync_directory(&self.directory),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn reader(&self) -> ChunkReader<'_> {
+        ChunkReader {
+            files: &self.files,
+            current: None,
+        }
+    }
+}
+
+/// Reads records that have been synced. Neighbouring records share one read of the file.
+pub(super) struct ChunkReader<'a> {
+    files: &'a BTreeMap<u64, File>,
+    /// The offset of the chunk that was read last, and its input.
+    current: Option<(u64, CountingReader<'a>)>,
+}
+
+impl ChunkReader<'_> {
+    pub(super) fn read(&mut self, offset: u64) -> io::Result<Result<Record, UnknownKind>> {
+        let chunk = self.files.range(..=offset).next_back();
+        let (&start, mut file) = chunk.ok_or(io::ErrorKind::NotFound)?;
+        let within = offset - start;
+        let input = match &mut self.current {
+            Some((current, input)) if *current == start => {
+                input
+                    .input
+                    .seek_relative(within.wrapping_sub(input.count).cast_signed())?;
+                input.count = within;
+                input
+            }
+            current => {
+                file.seek(SeekFrom::Start(within))?;
+                &mut current.insert((start, CountingReader::new(file, within))).1
+            }
+        };
+        Record::decode(input)
+    }
+}
+
+/// A buffered file that knows its offset without a system call.
+pub(super) struct CountingReader<'a> {
+    input: BufReader<&'a File>,
+    pub(super) count: u64,
+}
+
+impl<'a> CountingReader<'a> {
+    /// `count` is the file's current offset.
+    pub(super) fn new(file: &'a File, count: u64) -> Self {
+        let input = BufReader::with_capacity(64 * 1024, file);
+        Self { input, count }
+    }
+}
+
+impl Read for CountingReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer)?;
+        self.count += read as u64;
+        Ok(read)
+    }
+}
