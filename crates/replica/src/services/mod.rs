@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::leadership::Leadership;
+use crate::state::applied::blocking;
 use context::JobContext;
 use leases::lessor::Lessor;
 use timestamps::TimestampOracle;
@@ -83,7 +84,7 @@ impl LeaderServices {
     fn start_term(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
         let image = self.context.applied_state.image();
-        self.leases.start_term(term, &image);
+        blocking(|| self.leases.start_term(term, &image));
         services.spawn(leases::lessor::run(
             self.context.clone(),
             Arc::clone(&self.leases),
@@ -104,7 +105,7 @@ impl LeaderServices {
 
     async fn end_term(&self, term: Term, mut services: JoinSet<()>, end: CancellationToken) {
         tracing::info!(term = term.0, "stopping the leader's background tasks");
-        self.leases.end_term();
+        blocking(|| self.leases.end_term());
         self.timestamps.end_term();
         end.cancel();
         while services.join_next().await.is_some() {}

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
+use crate::state::applied::blocking;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
 /// plan reads all workers.
@@ -43,9 +44,12 @@ async fn plan_forever(context: &JobContext) {
         // Also use the wall clock, because the time in the log does not advance while nothing is written.
         let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
         let started = Instant::now();
-        let plan = plan(&image, now, &mut state, &limits);
-        drop(image);
-        let took = started.elapsed();
+        let (plan, took) = blocking(|| {
+            let began = Instant::now();
+            let plan = plan(&image, now, &mut state, &limits);
+            drop(image);
+            (plan, began.elapsed())
+        });
         context.planning_metrics.planned(took, plan.moves);
         if !plan.commands.is_empty() {
             tracing::debug!(

@@ -200,7 +200,7 @@ impl Group {
             false => listed[index].liveness_address.clone(),
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
+            .worker_threads(1)
             .enable_all()
             .build()
             .unwrap();

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
@@ -14,6 +15,7 @@ use quorate_machine::{DecodedEntry, Image, RestoreError, Restorer};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
 use quorate_types::{Index, chain};
 use tokio::sync::watch;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::config::LOG_CHUNK_BYTES;
@@ -28,6 +30,8 @@ use crate::state::digests::Digests;
 /// The most entries that are applied before readers see the new state. A restart applies many thousands;
 /// readers need not see each step.
 const BATCH_MAX: usize = 1_024;
+/// After applying entries for this long, the task lets heartbeats and other tasks use its thread.
+const YIELD_AFTER: Duration = Duration::from_millis(2);
 /// Bytes that are copied at once when a snapshot is not in the store yet.
 const COPY_BYTES: usize = 1024 * 1024;
 
@@ -49,6 +53,8 @@ pub(crate) struct StateMachine {
     /// Bytes of commands in the current log chunk. Each full chunk triggers a snapshot and a purge.
     chunk_bytes: usize,
     chunk_end: watch::Sender<Index>,
+    /// The time spent on entries since the task last yielded.
+    busy: Duration,
 }
 
 impl StateMachine {
@@ -72,6 +78,7 @@ impl StateMachine {
             since_snapshot: SinceSnapshot::default(),
             chunk_bytes: 0,
             chunk_end: watch::Sender::default(),
+            busy: Duration::ZERO,
         }
     }
 
@@ -158,9 +165,15 @@ impl StateMachine {
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
         let mut responses: Vec<(ApplyResponder<TypeConfig>, EntryResult)> = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
+            if self.busy >= YIELD_AFTER {
+                self.busy = Duration::ZERO;
+                yield_now().await;
+            }
             let began = Instant::now();
             let applied = self.apply_entry(entry).await?;
-            self.applied_state.counters.entry_applied(began.elapsed());
+            let took = began.elapsed();
+            self.busy += took;
+            self.applied_state.counters.entry_applied(took);
             responses.extend(responder.map(|responder| (responder, applied)));
         }
         self.applied_state.publish();

@@ -24,6 +24,7 @@ use crate::replica::group::Group;
 use crate::requests::messages;
 use crate::services::leases::lease_messages;
 use crate::services::members::forward::change_on_leader;
+use crate::state::applied::blocking;
 
 #[derive(Clone)]
 pub(crate) struct PeerService {
@@ -330,9 +331,10 @@ impl Peer for PeerService {
         request: Request<wire::IdleLeasesRequest>,
     ) -> Result<Response<wire::IdleLeasesResponse>, Status> {
         let (group, _) = self.admit_member(&request)?;
-        let idle = group.kv_leases.leases.idle_in(Term(request.get_ref().term));
+        let (lessor, term) = (&group.kv_leases.leases, Term(request.get_ref().term));
+        let idle = blocking(|| lessor.idle_in(term).map(|idle| lease_messages::to_idle(&idle)));
         let idle = idle.ok_or_else(|| Status::unavailable("this replica has not stepped down yet"))?;
-        Ok(Response::new(lease_messages::to_idle(&idle)))
+        Ok(Response::new(idle))
     }
 
     async fn change_members(

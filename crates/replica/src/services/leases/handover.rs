@@ -23,6 +23,7 @@ use super::timers::Idle;
 use crate::consensus::term::{LeaderTerm, Succession};
 use crate::consensus::transport::wire;
 use crate::services::context::JobContext;
+use crate::state::applied::blocking;
 
 /// The interval between leadership confirmations. Time after the last one is not counted as idle time.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
@@ -71,7 +72,7 @@ async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
     };
     while lessor.awaits_renewals() {
         if let Some(idle) = fetch(context, lessor, previous).await {
-            lessor.inherit(&idle);
+            blocking(|| lessor.inherit(&idle));
             return;
         }
         sleep(RETRY_PAUSE).await;

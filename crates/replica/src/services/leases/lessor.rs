@@ -35,6 +35,7 @@ use super::timers::{Idle, LeaseTimers, Leased};
 use crate::base::metrics::OrphanCounters;
 use crate::base::unavailable::Unavailable;
 use crate::services::context::JobContext;
+use crate::state::applied::blocking;
 use crate::state::watch::Cancelled;
 
 /// The limit on leases that one command expires. Any others follow in the next command.
@@ -452,7 +453,7 @@ pub(crate) async fn run(
                 // The watch fell too far behind. Restart the timers from the current state.
                 Err(Cancelled::Compacted { .. }) => {
                     let image = context.applied_state.image();
-                    lessor.start_term(term, &image);
+                    blocking(|| lessor.start_term(term, &image));
                     match context.watch_hub.watch(image.revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
