@@ -8,16 +8,17 @@
 //! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same
 //! request id.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use quorate_host::Clock;
 use quorate_machine::{Command, RequestId};
 use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -164,7 +165,7 @@ pub(crate) struct ProposerTask {
 impl ProposerTask {
     /// Proposes until `stop`. Proposals that are still waiting then get no outcome.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut batches = JoinSet::new();
+        let mut batches = FuturesUnordered::new();
         loop {
             // A deposed leader's batches may stay undecided for long. They must not keep later callers from
             // being redirected.
@@ -176,19 +177,23 @@ impl ProposerTask {
                 batch = self.exempt.next(), if has_capacity => batch,
                 Ok(()) = self.level_agreed.changed(), if awaits_level => continue,
                 Ok(()) = self.leadership.changed(), if awaits_level || !has_capacity => continue,
-                Some(_) = batches.join_next() => continue,
-                () = stop.cancelled() => break,
+                Some(()) = batches.next() => continue,
+                () = stop.cancelled() => return,
             };
-            let appended = tokio::select! {
-                biased;
-                appended = self.append(batch) => appended,
-                () = stop.cancelled() => break,
+            let mut appending = pin!(self.append(batch));
+            // Earlier batches get their results while this one is held.
+            let appended = loop {
+                tokio::select! {
+                    biased;
+                    Some(()) = batches.next() => {}
+                    appended = &mut appending => break appended,
+                    () = stop.cancelled() => return,
+                }
             };
             if let Some((batch, results)) = appended {
-                batches.spawn(respond(batch, results));
+                batches.push(respond(batch, results));
             }
         }
-        batches.shutdown().await;
     }
 
     /// Whether proposals must wait for a new cluster's feature level. If another replica leads, they are

@@ -100,8 +100,15 @@ impl ForwardedReadsTask {
                 index = self.confirm(&mut stream, &mut round) => index,
                 () = stop.cancelled() => break,
             };
-            if let Some(index) = index {
-                applying.spawn(respond_when_applied(self.applied_state.clone(), index, round));
+            let Some(index) = index else { continue };
+            if self.applied_state.has_reached(index) {
+                respond(index, round);
+            } else {
+                let applied_state = self.applied_state.clone();
+                applying.spawn(async move {
+                    applied_state.reached(index).await;
+                    respond(index, round);
+                });
             }
         }
         applying.shutdown().await;
@@ -162,8 +169,8 @@ impl ForwardedReadsTask {
     }
 }
 
-async fn respond_when_applied(applied_state: AppliedState, index: Index, round: Vec<Waiter>) {
-    applied_state.reached(index).await;
+/// Releases the reads of `round`. `index` must be applied locally.
+fn respond(index: Index, round: Vec<Waiter>) {
     for waiter in round {
         let _ = waiter.send(index);
     }
