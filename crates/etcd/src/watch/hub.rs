@@ -133,32 +133,26 @@ impl Hub {
         self.subscriptions().watches
     }
 
-    /// Distributes changes until the replica stops.
+    /// Distributes changes until the replica stops. Without streams it does not follow the revisions, because
+    /// each write would wake it. The next stream starts from the history.
     pub(super) async fn distribute<R: ReplicaApi>(&self, replica: R) {
-        let mut revisions = replica.kv_revisions().await;
-        let mut next = None;
         loop {
-            if self.subscriptions().inboxes.is_empty() {
-                // There are no streams, so take no images: while one exists, writes must copy the data that
-                // it shares. The next stream catches up from the history.
-                next = None;
-                let ended = async { while revisions.changed().await.is_ok() {} };
-                tokio::select! {
-                    () = self.stream_opened.notified() => continue,
-                    () = ended => return,
+            self.stream_opened.notified().await;
+            let mut revisions = replica.kv_revisions().await;
+            let mut next = None;
+            while !self.subscriptions().inboxes.is_empty() {
+                let is_running = match replica.read_stale() {
+                    Ok(image) => {
+                        let awaited = self.distribute_from(next, &image).await;
+                        next = Some(awaited);
+                        revisions.wait_for(|revision| *revision >= awaited).await.is_ok()
+                    }
+                    // A fault has stopped the replica, so no more changes will come.
+                    Err(_) => revisions.changed().await.is_ok(),
+                };
+                if !is_running {
+                    return;
                 }
-            }
-            let is_running = match replica.read_stale() {
-                Ok(image) => {
-                    let awaited = self.distribute_from(next, &image).await;
-                    next = Some(awaited);
-                    revisions.wait_for(|revision| *revision >= awaited).await.is_ok()
-                }
-                // A fault has stopped the replica, so no more changes will come.
-                Err(_) => revisions.changed().await.is_ok(),
-            };
-            if !is_running {
-                return;
             }
         }
     }
