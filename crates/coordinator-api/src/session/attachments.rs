@@ -170,6 +170,8 @@ impl Attachments {
                 sleep(WATCH_RETRY_DELAY).await;
                 continue;
             };
+            // Only the leader has session streams.
+            watcher.set_background();
             let (now, history) = (image_now.revision(), recent_history(&image_now).await);
             self.pending_updates.begin(image_now, now, history);
             // Catch sessions that ended before the watch started.

@@ -29,6 +29,7 @@ use super::term::{LeaderTerm, Succession};
 use super::transport::peers::Peers;
 use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Role;
+use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
 
 pub(crate) type MembershipEdit = openraft::ChangeMembers<NodeId, Member>;
@@ -48,6 +49,7 @@ pub(crate) struct Consensus {
     pub(crate) succession: watch::Receiver<Option<Succession>>,
     pub(super) raft: Raft,
     pub(super) store: Arc<dyn Store>,
+    pub(super) applied_state: AppliedState,
     pub(super) disk_waits: DiskWaits, // Records when openraft's task waits for the disk.
     pub(super) installs: Installs,    // Orders snapshot installations and appends.
     /// The newest leader term (a term and its leader) whose first entry is applied here.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use openraft::errors::Fatal;
 use openraft::raft::AppendEntriesRequest;
 use quorate_types::{BootId, NodeId};
@@ -38,12 +38,15 @@ impl Consensus {
         let connection = self.peer_table.open(caller.boot);
         let requests = appends(requests, Arc::clone(&self.observed), caller.boot, connection);
         let (raft, store, installs) = (self.raft.clone(), Arc::clone(&self.store), self.installs.clone());
+        let applied_state = self.applied_state.clone();
         // The first request shows whether the stream carries heartbeats or entries.
         let responses = Box::pin(requests.fuse()).into_future().map(move |(first, rest)| {
             let is_heartbeat = first.as_ref().is_some_and(|first| first.is_heartbeat);
             let requests = stream::iter(first).chain(rest).map(|append| append.request);
             if is_heartbeat {
-                return heartbeats::respond(raft, store, installs, requests).boxed();
+                return heartbeats::respond(raft, store, installs, requests)
+                    .map_ok(|result| convert::to_append_result(result, false))
+                    .boxed();
             }
             let requests = requests.then(move |request| {
                 let installs = installs.clone();
@@ -53,10 +56,11 @@ impl Consensus {
                     request
                 }
             });
-            raft.stream_append(requests).boxed()
+            raft.stream_append(requests)
+                .map_ok(move |result| convert::to_append_result(result, applied_state.commit_can_wait()))
+                .boxed()
         });
-        let responses = responses.flatten_stream();
-        Box::pin(responses.map(|response| response.map(convert::to_append_result).map_err(stopped)))
+        Box::pin(responses.flatten_stream().map_err(stopped))
     }
 
     pub(crate) async fn receive_vote(

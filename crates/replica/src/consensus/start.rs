@@ -112,13 +112,14 @@ impl Setup<'_> {
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
         let disk_waits = DiskWaits::new(self.timing.election_max);
         let replication_paused = watch::Sender::new(false);
+        let log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
         let network = PeerNetwork {
             peers: Arc::clone(&peers),
             members: self.members.subscribe(),
             disk_waits: disk_waits.clone(),
             replication_paused: replication_paused.subscribe(),
+            log_end: log.end(),
         };
-        let log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
         let tasks = self.tasks;
@@ -153,6 +154,7 @@ impl Setup<'_> {
             succession,
             raft,
             store: Arc::clone(self.store),
+            applied_state: self.applied_state.clone(),
             disk_waits,
             installs: Installs::default(),
             applied_term,

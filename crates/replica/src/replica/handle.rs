@@ -341,7 +341,9 @@ impl Replica {
 
     /// Like [`Self::read_stale`], but cheaper, because it does not determine the age of the state.
     pub fn stale_image(&self) -> Result<Image, Unavailable> {
-        Ok(self.group()?.applied_state.image())
+        let applied_state = &self.group()?.applied_state;
+        applied_state.demand.record_request();
+        Ok(applied_state.image())
     }
 
     /// Returns the current time as the planner (which assigns work to workers) sees it: the later of the wall

@@ -192,7 +192,7 @@ impl Replica {
                 space.quota_bytes
             ));
         }
-        let alarms = self.stale_image().map(|image| image.kv_alarms());
+        let alarms = self.group().map(|group| group.applied_state.image().kv_alarms());
         if let Some(alarm) = alarms.unwrap_or_default().first() {
             warnings.push(format!(
                 "puts are rejected, because the {} alarm is raised; fix its cause, and run `etcdctl alarm disarm`",

@@ -20,6 +20,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
 
+use super::demand::Demand;
 use super::quota::{KvSpace, QuotaGauge};
 use crate::base::metrics::ApplyCounters;
 
@@ -39,6 +40,7 @@ pub(crate) struct AppliedState {
     settled: watch::Sender<bool>,
     index_waiters: Arc<Mutex<IndexWaiters>>,
     kv_space: Arc<QuotaGauge>,
+    pub(crate) demand: Arc<Demand>,
     pub(crate) counters: ApplyCounters,
 }
 
@@ -128,6 +130,7 @@ impl AppliedState {
             settled: watch::Sender::new(false),
             index_waiters: Arc::default(),
             kv_space: Arc::new(QuotaGauge::new(u64::MAX)),
+            demand: Arc::default(),
             counters: ApplyCounters::default(),
         };
         applied_state.publish();
@@ -230,6 +233,11 @@ impl AppliedState {
             .send_if_modified(|known| std::mem::replace(known, leases) != leases);
         self.kv_revision
             .send_if_modified(|known| std::mem::replace(known, kv_revision) != kv_revision);
+    }
+
+    /// Counts an append from the leader, and returns whether no client here needs its commit at once.
+    pub(crate) fn commit_can_wait(&self) -> bool {
+        !self.demand.count_append() && self.kv_revision.receiver_count() == 0
     }
 
     /// Whether readers see the effect of the entry at `index`.

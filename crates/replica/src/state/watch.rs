@@ -14,6 +14,7 @@ use quorate_types::limits::WATCHERS_MAX;
 use tokio::sync::watch;
 
 use super::applied::AppliedState;
+use super::demand::Watching;
 use crate::base::unavailable::Unavailable;
 
 /// The number of change sets read from history at once. It bounds the memory of one watcher.
@@ -33,6 +34,7 @@ pub struct Watcher {
     announced: watch::Receiver<Revision>,
     /// The change sets that were read from the history and are not delivered yet.
     page: VecDeque<Arc<ChangeSet>>,
+    demand: Option<Watching>,
     _slot: Slot,
 }
 
@@ -73,12 +75,19 @@ impl WatchHub {
             announced: self.applied_state.subscribe(),
             applied_state: self.applied_state.clone(),
             page: VecDeque::new(),
+            demand: Some(self.applied_state.demand.watch()),
             _slot: slot,
         })
     }
 }
 
 impl Watcher {
+    /// Marks a watcher that no client of a follower waits for. It may get changes a few milliseconds later.
+    #[doc(hidden)]
+    pub fn set_background(&mut self) {
+        self.demand = None;
+    }
+
     /// The revision that comes next.
     #[must_use]
     pub fn next_revision(&self) -> Revision {

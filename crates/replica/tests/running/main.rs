@@ -3,6 +3,7 @@
 
 mod batching;
 mod cluster_basics;
+mod commit_delay;
 mod congested_link;
 mod copied_data_dirs;
 mod deposed_leader;

@@ -28,7 +28,7 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use quorate_store::{EntryKind, Store, StoreError};
 use quorate_types::NodeId;
 use quorate_types::limits::APPEND_BYTES_MAX;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::membership;
 use super::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
@@ -45,6 +45,7 @@ pub(crate) struct RaftLog {
     store: Arc<dyn Store>,
     /// Tracks when Raft is waiting for the disk.
     disk_waits: DiskWaits,
+    end: watch::Sender<u64>,
 }
 
 impl RaftLog {
@@ -53,10 +54,16 @@ impl RaftLog {
             me,
             store,
             disk_waits,
+            end: watch::Sender::default(),
         }
     }
 
-    /// Reads entries of `from..to`, up to about `bytes_max` of payload, but at least one if any exists.
+    /// Subscribes to the index of the entry that was appended last.
+    pub(crate) fn end(&self) -> watch::Receiver<u64> {
+        self.end.subscribe()
+    }
+
+    /// Entries of `[from, to)`, at least one if there is one, and about `bytes_max` of payload at most.
     async fn page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self
             .store
@@ -250,6 +257,9 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             .is_none_or(|vote| vote.node != self.me)
         {
             self.disk_waits.wait(self.store.room()).await;
+        }
+        if let Some(last) = entries.last() {
+            self.end.send_replace(last.position.index.0);
         }
         self.store.append(
             entries,

@@ -26,9 +26,11 @@ use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::call_stream::CallStream;
+use super::commit_delay::CommitDelay;
 use super::peers::{Peer, Peers};
 use super::{convert, snapshot, wire};
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
@@ -50,6 +52,8 @@ pub(crate) struct PeerNetwork {
     /// True while this replica leads without a majority. Replication then pauses, because it would renew the
     /// lease at the reachable followers and keep them from electing. Heartbeats detect the majority's return.
     pub(crate) replication_paused: watch::Receiver<bool>,
+    /// The index of the entry that was appended last.
+    pub(crate) log_end: watch::Receiver<u64>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
@@ -177,19 +181,27 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 return Ok(stream::iter([Ok(response)]).boxed() as BoxStream<'s, _>);
             }
             let next = stream::iter(next.flatten());
-            let requests = stream::iter([first])
-                .chain(next)
-                .chain(input)
-                .map(convert::to_append);
+            // A stream that probes the follower's log must end at once after its only request.
+            peer.set_commit_can_wait(false);
+            let abandoned = CancellationToken::new();
+            let delay = CommitDelay {
+                log_end: self.network.log_end.clone(),
+                can_wait: peer.commit_can_wait(),
+                abandoned: abandoned.clone(),
+            };
+            let abandon = abandoned.drop_guard();
+            let requests = delay.apply(stream::iter([first]).chain(next).chain(input));
+            let requests = requests.map(convert::to_append);
             let response = peer
                 .bulk()
                 .append(peer.request(requests))
                 .await
                 .map_err(unreachable)?;
-            let results = response.into_inner().map(|response| {
-                response
-                    .and_then(convert::from_append_result)
-                    .map_err(unreachable)
+            let results = response.into_inner().map(move |response| {
+                let _dropped_with_the_responses = &abandon;
+                let response = response.map_err(unreachable)?;
+                peer.set_commit_can_wait(response.commit_can_wait);
+                convert::from_append_result(response).map_err(unreachable)
             });
             Ok(Box::pin(OrderedResponses::new(results, order)) as BoxStream<'s, _>)
         })
@@ -347,6 +359,7 @@ mod tests {
             members: watch::channel(Vec::new()).1,
             disk_waits: DiskWaits::new(Duration::ZERO),
             replication_paused: watch::channel(false).1,
+            log_end: watch::channel(0).1,
         };
         RaftClient::new(network, member)
     }

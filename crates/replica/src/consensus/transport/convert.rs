@@ -148,7 +148,10 @@ fn from_entry(entry: wire::Entry) -> Result<Entry, Status> {
     })
 }
 
-pub(crate) fn to_append_result(result: StreamAppendResult<TypeConfig>) -> wire::AppendResponse {
+pub(crate) fn to_append_result(
+    result: StreamAppendResult<TypeConfig>,
+    commit_can_wait: bool,
+) -> wire::AppendResponse {
     use wire::append_response::Result as Wire;
     let result = match result {
         Ok(last) => Wire::Matched(wire::Matched {
@@ -157,7 +160,10 @@ pub(crate) fn to_append_result(result: StreamAppendResult<TypeConfig>) -> wire::
         Err(StreamAppendError::Conflict(at)) => Wire::Conflict(to_position(types::position(&at))),
         Err(StreamAppendError::HigherVote(vote)) => Wire::HigherVote(to_vote(&vote)),
     };
-    wire::AppendResponse { result: Some(result) }
+    wire::AppendResponse {
+        result: Some(result),
+        commit_can_wait,
+    }
 }
 
 pub(crate) fn from_append_result(

@@ -6,6 +6,7 @@
 pub(crate) mod call_stream;
 pub(crate) mod caller;
 pub(crate) mod client;
+mod commit_delay;
 pub(crate) mod convert;
 pub(crate) mod identify;
 pub(crate) mod locations;

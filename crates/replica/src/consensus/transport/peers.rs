@@ -53,6 +53,8 @@ pub(crate) struct Peer {
     granted: Mutex<Option<VoterLog>>,
     /// The latest term in which this replica has requested the peer's vote.
     election: watch::Sender<u64>,
+    /// See [`super::commit_delay`].
+    commit_can_wait: watch::Sender<bool>,
     applied_term: watch::Receiver<Option<LeaderTerm>>,
 }
 
@@ -83,6 +85,15 @@ impl Peers {
         let peer = Arc::new(Peer::new(self, member)?);
         connected.insert(member.node, Arc::clone(&peer));
         Ok(peer)
+    }
+
+    /// Ends the delay of commit indexes for a follower that has forwarded a request. Its next append response
+    /// would report the demand too late.
+    pub(crate) fn send_commits_to(&self, follower: NodeId) {
+        let connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(peer) = connected.get(&follower) {
+            peer.set_commit_can_wait(false);
+        }
     }
 
     pub(crate) fn network(&self) -> Arc<dyn Network> {
@@ -134,6 +145,7 @@ impl Peer {
             reports: dial()?,
             granted: Mutex::default(),
             election: watch::Sender::new(0),
+            commit_can_wait: watch::Sender::new(false),
             applied_term: peers.applied_term.clone(),
         })
     }
@@ -142,6 +154,15 @@ impl Peer {
         if let Some(granted) = VoterLog::of(request, response) {
             *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = Some(granted);
         }
+    }
+
+    pub(super) fn set_commit_can_wait(&self, can_wait: bool) {
+        self.commit_can_wait
+            .send_if_modified(|old| std::mem::replace(old, can_wait) != can_wait);
+    }
+
+    pub(super) fn commit_can_wait(&self) -> watch::Receiver<bool> {
+        self.commit_can_wait.subscribe()
     }
 
     /// Notes an election in `term`, and waits until this replica starts a later one.

@@ -289,6 +289,7 @@ impl Peer for PeerService {
             move |message| {
                 // The caller may have been removed since its last message.
                 check_member(&group, from)?;
+                group.consensus.peers.send_commits_to(from);
                 messages::from_proposals(message?)
             }
         });

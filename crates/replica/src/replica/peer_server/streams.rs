@@ -20,6 +20,7 @@ pub(crate) async fn read_index(
     request: wire::ReadIndexRequest,
 ) -> Result<wire::ReadIndexResponse, Status> {
     let timeout = messages::from_timeout_ms(request.patience_ms);
+    group.consensus.peers.send_commits_to(from);
     let result = forwarded::read_index(&group, request.vouches.then_some(from), timeout).await;
     Ok(to_read_index(result))
 }

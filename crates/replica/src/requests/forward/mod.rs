@@ -200,6 +200,7 @@ impl Forwarder {
                 Err(why) => return Err(why),
             }
         }
+        self.applied_state.demand.record_request();
         let index = self.reads.wait(deadline).await?;
         Ok(self.applied_state.image_with(index))
     }
@@ -233,6 +234,7 @@ impl Forwarder {
                     Err(why) => Attempt::Failed(why),
                 }
             } else {
+                self.applied_state.demand.record_request();
                 self.writes.propose(entry, deadline).await
             };
             match next_step(attempt, request.as_ref(), maybe_executed) {
