@@ -37,6 +37,7 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
         // A heartbeat response also confirms reads that arrived after the heartbeat was sent.
         Bug::AnswerForLater => Some("deposed_leader::no_stale_read_when_old_acknowledgements_arrive_late"),
         Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
+        Bug::ReportedVoteIgnored => Some("deposed::no_stale_read_when_followers_have_voted_for_another"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
     }
@@ -73,6 +74,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::NoWitnesses
         | Bug::BypassFromWire
         | Bug::VoteNotLookedAt
+        | Bug::ReportedVoteIgnored
         | Bug::AnswerForLater
         | Bug::TornTailAccepted => &[],
     }

@@ -87,6 +87,7 @@ bugs! {
     EpochNotChecked = "epoch-not-checked": "worker reports are accepted from any epoch";
     WindowNotCommitted = "window-not-committed": "timestamps are issued without a reservation in the log";
     VoteNotLookedAt = "vote-not-looked-at": "a follower reads without checking that it voted for the leader";
+    ReportedVoteIgnored = "reported-vote-ignored": "any vote that a follower reports confirms the leader's reads";
     AnswerForLater = "answer-for-later": "an append response also acknowledges requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
     CopyAccepted = "copy-accepted": "a replica starts Raft without checking whether its data directory is a copy";

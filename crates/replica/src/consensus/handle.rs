@@ -129,6 +129,23 @@ impl Consensus {
         }
     }
 
+    /// The voters with each of which this replica forms a majority. Empty if it needs none. This may be out of
+    /// date: [`Self::committed_with`] decides.
+    pub(crate) fn majority_partners(&self) -> Vec<NodeId> {
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        let membership = server.membership_config.membership();
+        let suffices = |other: &NodeId| {
+            is_majority(membership.get_joint_config(), |voter| {
+                [self.me, *other].contains(voter)
+            })
+        };
+        match suffices(&self.me) {
+            true => Vec::new(),
+            false => membership.voter_ids().filter(suffices).collect(),
+        }
+    }
+
     /// The last committed entry, if this replica leads, has committed an entry of its own term, and forms a
     /// majority with `follower`.
     pub(crate) async fn committed_with(&self, follower: NodeId) -> Option<Position> {

@@ -55,7 +55,12 @@ pub(super) fn assemble(
     tasks.spawn(proposer_task.run(stop()));
     // Serves a ReadIndex without a heartbeat round if the leader and the calling follower are a majority.
     let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&shared.store));
-    let (read_index, read_index_task) = ReadBarrier::new(consensus.clone(), leadership.clone());
+    let (read_index, read_index_task) = ReadBarrier::new(
+        consensus.clone(),
+        Arc::clone(&two_node),
+        applied_state.clone(),
+        leadership.clone(),
+    );
     tasks.spawn(read_index_task.run(stop()));
     let (forwarder, forward_tasks) = Forwarder::new(forward::Parts {
         me,

@@ -30,6 +30,8 @@ async fn depose(network: &Arc<TestNetwork>) -> Vec<Replica> {
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
     let old = replicas[OLD_LEADER].clone();
     old.propose(&database("before"), None, in_30s()).await.unwrap();
+    // Opens the stream on which the leader asks for a follower's vote.
+    old.read(in_30s()).await.unwrap();
     sleep(DELIVERY_TIME).await;
 
     network.block(|flow| flow.caller == OLD_LEADER && flow.is_response);
@@ -90,6 +92,11 @@ fn no_stale_read_when_old_acknowledgements_arrive_late() {
 
 quorate_types::when_sabotage! {
     use quorate_types::sabotage::{Bug, with};
+
+    #[test]
+    fn ignoring_the_reported_vote_would_be_noticed() {
+        assert!(with(Bug::ReportedVoteIgnored, || reads_stale(followers_respond)));
+    }
 
     #[test]
     fn counting_a_response_for_later_requests_would_be_noticed() {

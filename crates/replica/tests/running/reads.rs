@@ -7,7 +7,7 @@ use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::{MemoryDisk, Vote};
 use quorate_types::Term;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{Group, TIMEOUT, in_30s};
 use crate::held_network::TestNetwork;
@@ -68,8 +68,48 @@ async fn a_leader_without_followers_serves_no_reads_or_renewals() {
     assert!(replica.read_anywhere(in_200ms()).await.is_err());
 }
 
-/// Writes a vote for a later term directly into a follower's store, so that its Raft task still follows the
-/// old leader. Returns whether a read and a lease renewal succeed at that follower.
+/// The clock is paused and only syncs take time, so a read that takes any has waited for the frozen follower.
+#[test]
+fn a_frozen_follower_delays_one_read_at_the_leader_and_only_briefly() {
+    paused::run(async {
+        let network = TestNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+        let mut delays = Vec::new();
+        for frozen in [1, 2] {
+            network.block(move |flow| flow.caller == frozen || flow.callee == frozen);
+            for _ in 0..20 {
+                let written = replicas[0].propose(&GRANT, None, in_30s()).await.unwrap().index;
+                let began = Instant::now();
+                let image = replicas[0].read(in_30s()).await.unwrap();
+                assert!(image.position() >= Some(written));
+                delays.extend(Some(began.elapsed()).filter(|took| !took.is_zero()));
+                sleep(Duration::from_millis(40)).await;
+            }
+            network.unblock_all();
+            sleep(Duration::from_secs(2)).await;
+        }
+        // Both followers are equally near, so the leader always prefers the same one.
+        assert_eq!(delays, [Duration::from_millis(1)]);
+    });
+}
+
+#[test]
+fn one_follower_of_four_confirms_no_read_at_the_leader() {
+    paused::run(async {
+        let network = TestNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 5]).await;
+        for reachable in 1..5 {
+            replicas[0].read(in_30s()).await.unwrap();
+            network.block(move |flow| flow.caller == 0 && flow.is_response && flow.callee != reachable);
+            assert!(replicas[0].read(in_200ms()).await.is_err(), "{reachable}");
+            network.unblock_all();
+            sleep(Duration::from_secs(1)).await;
+        }
+    });
+}
+
+/// Whether a follower serves a read and a renewal when it has saved a vote for another candidate, and the
+/// rest of the replica has not noticed yet.
 fn serves_after_voting() -> [bool; 2] {
     paused::run(async {
         let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));

@@ -25,7 +25,7 @@ pub(crate) async fn read_index(
     Ok(to_read_index(result))
 }
 
-/// Returns this replica's vote. Only leaders of the previous release request it.
+/// Reports this replica's vote, with which the leader confirms its own reads.
 pub(crate) async fn saved_vote(group: Arc<Group>, _: NodeId, _: wire::Blank) -> Result<wire::Vote, Status> {
     // A replica that has not voted reports term 0, which has no leader.
     let vote = voted_for(&*group.store).map(to_leader_term);

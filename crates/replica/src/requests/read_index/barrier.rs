@@ -1,7 +1,9 @@
-//! The leader's read barrier: one round of heartbeats confirms leadership for all waiting reads.
+//! The leader's read barrier: one follower's vote, or a round of heartbeats, confirms all waiting reads.
 //!
 //! Reads wait through an election until their deadline, unless another replica is known to lead.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_types::limits::READS_WAITING_MAX;
@@ -10,10 +12,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::two_node::TwoNodeReadIndex;
+use super::vote_check::VoteCheck;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::{Consensus, Unconfirmed};
 use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
+use crate::state::applied::AppliedState;
 
 /// While there is no leader, waiting reads are retried at least this often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
@@ -37,6 +42,8 @@ pub(crate) struct ReadBarrier {
 impl ReadBarrier {
     pub(crate) fn new(
         consensus: Consensus,
+        two_node: Arc<TwoNodeReadIndex>,
+        applied_state: AppliedState,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, ReadBarrierTask) {
         let (waiting, batch_queue) = batch_queue(READS_WAITING_MAX, "too many pending reads");
@@ -47,7 +54,9 @@ impl ReadBarrier {
         (
             barrier,
             ReadBarrierTask {
+                vote_check: VoteCheck::new(consensus.clone(), two_node),
                 consensus,
+                applied_state,
                 leadership,
                 waiting: batch_queue,
             },
@@ -74,8 +83,11 @@ impl ReadBarrier {
     }
 }
 
+/// The task that runs the rounds.
 pub(crate) struct ReadBarrierTask {
     consensus: Consensus,
+    vote_check: VoteCheck,
+    applied_state: AppliedState,
     leadership: watch::Receiver<Leadership>,
     waiting: Batches<Waiter>,
 }
@@ -100,7 +112,7 @@ impl ReadBarrierTask {
     /// Confirms leadership for the reads in `round`, retrying through an election until they all give up.
     async fn confirm(&mut self, round: &mut Vec<Waiter>) -> Result<ConfirmedIndex, Unavailable> {
         loop {
-            let unconfirmed = match self.consensus.read_index().await {
+            let unconfirmed = match self.read_index().await {
                 Ok((term, index)) => return Ok(ConfirmedIndex { term, index }),
                 Err(Unconfirmed::Stopped) => return Err(Unavailable::Stopped),
                 Err(unconfirmed) => unconfirmed,
@@ -119,5 +131,29 @@ impl ReadBarrierTask {
             }
             let _ = timeout(RETRY_INTERVAL, self.leadership.changed()).await;
         }
+    }
+
+    /// One attempt. Heartbeats go to all followers as soon as the nearest one fails or is overdue, and the
+    /// first confirmation counts.
+    async fn read_index(&mut self) -> Result<(Term, Index), Unconfirmed> {
+        let mut heartbeats = pin!(self.consensus.read_index());
+        let is_serving = self.leadership.borrow().serving;
+        let Some((follower, overdue)) = self.vote_check.nearest().filter(|_| is_serving) else {
+            return heartbeats.await;
+        };
+        let mut vote = pin!(self.vote_check.confirm(follower));
+        let confirmed = match timeout(overdue, &mut vote).await {
+            Ok(confirmed) => confirmed,
+            Err(_) => tokio::select! {
+                biased;
+                confirmed = vote => confirmed,
+                confirmed = &mut heartbeats => return confirmed,
+            },
+        };
+        let Some((term, index)) = confirmed else {
+            return heartbeats.await;
+        };
+        self.applied_state.reached(index).await;
+        Ok((term, index))
     }
 }

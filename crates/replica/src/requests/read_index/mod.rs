@@ -4,7 +4,7 @@
 //! leader's commit index is applied locally. One confirmation is in flight at a time, and all waiting reads
 //! share the next confirmation.
 //!
-//! - The leader confirms with a round of heartbeats: [`barrier`].
+//! - The leader asks one follower for its vote ([`vote_check`]), or sends a round of heartbeats: [`barrier`].
 //! - A follower asks the leader: [`follower`]. If the two are a majority, that exchange is the confirmation
 //!   ([`two_node`], [`conditional`]). Otherwise the leader uses its barrier.
 
@@ -13,3 +13,4 @@ pub(crate) mod conditional;
 pub(crate) mod contact;
 pub(crate) mod follower;
 pub(crate) mod two_node;
+mod vote_check;
