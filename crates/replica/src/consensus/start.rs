@@ -31,8 +31,8 @@ use super::raft::instance::Raft;
 use super::raft::log::RaftLog;
 use super::raft::state_machine::StateMachine;
 use super::raft::workarounds::disk_waits::DiskWaits;
-use super::raft::workarounds::log_size;
 use super::raft::workarounds::snapshot_install::Installs;
+use super::raft::workarounds::{log_size, ticks};
 use super::transport::caller::Caller;
 use super::transport::client::PeerNetwork;
 use super::transport::peers::Peers;
@@ -130,6 +130,9 @@ impl Setup<'_> {
         ));
         let keep = self.snapshot.keep;
         tasks.spawn(log_size::purge_by_entries(raft.clone(), keep, tasks.stop_token()));
+        let (heard, stop) = (Arc::clone(&observed), tasks.stop_token());
+        let ticking = ticks::run(raft.clone(), self.timing, move |leader| heard.silence_of(leader));
+        tasks.spawn(async move { _ = stop.run_until_cancelled(ticking).await });
         tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop_token()));
 
         let (transfers, transfer_task) = TransferTask::new(

@@ -10,6 +10,7 @@
 //! | A proposer is not told when its entries are appended | [`submit`] |
 //! | A heartbeat's response waits for all earlier syncs | [`heartbeats`] |
 //! | The election timeout runs while a vote is synced | [`disk_waits`] |
+//! | The timer wakes an idle replica five times per heartbeat | [`ticks`] |
 //! | Applying can overtake a queued snapshot | [`snapshot_install`] |
 //! | A snapshot that ends inside the log moves the log's progress back | [`snapshot_install`] |
 //!
@@ -32,4 +33,5 @@ pub(crate) mod later_commit;
 pub(crate) mod log_size;
 pub(crate) mod snapshot_install;
 pub(crate) mod submit;
+pub(crate) mod ticks;
 pub(crate) mod voter_log;
