@@ -20,6 +20,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// because it took part in forming the cluster.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Raises the level whenever possible, until it is the highest or until `end`.
 pub(crate) async fn run(context: JobContext, end: CancellationToken) {
     let proposer = context.proposer.bypassing_hold();
     let (started, mut peer_changes) = (Instant::now(), context.peer_table.subscribe());
@@ -27,6 +28,9 @@ pub(crate) async fn run(context: JobContext, end: CancellationToken) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let current = context.applied_state.image().feature_level();
+        if current == FEATURE_LEVEL_MAX {
+            return;
+        }
         let is_new = current == FEATURE_LEVEL_FIRST;
         tokio::select! {
             _ = ticks.tick() => {}

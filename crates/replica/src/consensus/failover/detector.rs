@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::observations::Observations;
 use crate::base::profile::Timing;
 use crate::consensus::liveness::peer_table::PeerTable;
-use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::instance::{Raft, until_leading_is};
 use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
@@ -67,12 +67,18 @@ impl Detector {
         }
     }
 
-    /// Returns whether the leader is suspected. `heard` is its last response, or `None` if this replica
-    /// follows no leader.
-    pub fn tick(&mut self, now: Instant, heard: Option<Instant>) -> bool {
+    /// Lets the time until `now` pass, and returns its length.
+    fn advance(&mut self, now: Instant) -> Duration {
         let elapsed = now - std::mem::replace(&mut self.last_tick, now);
         let weight = 0.5_f64.powf(elapsed.div_duration_f64(GAP_HALF_LIFE));
         self.longest_gap = self.longest_gap.mul_f64(weight);
+        elapsed
+    }
+
+    /// Returns whether the leader is suspected. `heard` is its last response, or `None` if this replica
+    /// follows no leader.
+    pub fn tick(&mut self, now: Instant, heard: Option<Instant>) -> bool {
+        let elapsed = self.advance(now);
 
         // A late tick means that this replica was paused and could not have seen a response. The pause does
         // not count as the leader's silence, and it raises the threshold (Lifeguard, arXiv 1707.00788).
@@ -144,6 +150,12 @@ impl FailureDetector {
                     threshold_ms = detector.threshold().as_millis(),
                     "a suspected leader responds again"
                 );
+            }
+            // A leader has no other to watch, except for a predecessor that may turn out to be alive.
+            if leader.is_none() && suspect.is_none() {
+                stop.run_until_cancelled(until_leading_is(&self.raft, false))
+                    .await;
+                detector.advance(Instant::now());
             }
         }
     }

@@ -44,7 +44,9 @@ impl DiskCheck {
     }
 
     async fn check(&self) {
-        sleep(self.timing.heartbeat).await;
+        // No write can count as stalled any sooner.
+        let age = self.store.stats().oldest_unfinished.unwrap_or_default();
+        sleep(self.stall_limit().saturating_sub(age).max(self.timing.heartbeat)).await;
         if self.stalled_for().is_none() {
             return;
         }

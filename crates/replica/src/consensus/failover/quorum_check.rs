@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::observations::Observations;
 use crate::base::profile::Timing;
-use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::instance::{Raft, until_leading_is};
 use crate::consensus::raft::types::leader_term_of;
 
 pub(crate) struct QuorumCheck {
@@ -45,6 +45,9 @@ impl QuorumCheck {
                 }
                 std::mem::replace(old, isolated) != isolated
             });
+            if leading_since.is_none() {
+                stop.run_until_cancelled(until_leading_is(&self.raft, true)).await;
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use quorate_types::{Member, NodeId};
@@ -14,6 +15,16 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>> {
     raft.with_raft_state(|state| *state.vote_ref()).await
+}
+
+/// Waits until Raft's state is, or is not, that of a leader. Returns at once if Raft has stopped.
+pub(crate) async fn until_leading_is(raft: &Raft, wanted: bool) {
+    let mut server = raft.server_metrics();
+    while (server.borrow_and_update().state == ServerState::Leader) != wanted {
+        if server.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// The committed members, and whether each is a voter. During a joint change, a voter of either set counts.

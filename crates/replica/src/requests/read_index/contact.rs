@@ -100,11 +100,15 @@ impl LeaderContact {
         let mut before = leadership.borrow_and_update().clone();
         // Add up sleeps instead of reading the clock, so that a pause of this process is not counted.
         let mut silence = Duration::ZERO;
+        let mut lost = self.lost();
         loop {
+            let is_settled = before.serving && *self.state.borrow() == Contact::Good;
             tokio::select! {
                 biased;
                 Ok(()) = leadership.changed() => {}
-                () = sleep(step) => silence += step,
+                Ok(()) = lost.changed(), if is_settled => {}
+                () = sleep(step), if !is_settled => silence += step,
+                else => return,
             }
             let now = leadership.borrow_and_update().clone();
             let hears_leader = observed.leader_contact().is_some_and(|ago| ago < step * 2);

@@ -93,10 +93,16 @@ impl MemberManagerTask {
     async fn run(self, mut requests: mpsc::Receiver<Request>, stop: CancellationToken) {
         let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut leadership = self.leadership.clone();
         loop {
+            let is_serving = leadership.borrow_and_update().serving;
             let request = tokio::select! {
                 Some(request) = requests.recv() => Some(request),
-                _ = ticks.tick() => None,
+                _ = ticks.tick(), if is_serving => None,
+                Ok(()) = leadership.changed(), if !is_serving => {
+                    ticks.reset();
+                    continue;
+                }
                 () = stop.cancelled() => return,
             };
             // If this replica stops during a change, the next leader finishes it.
